@@ -19,6 +19,10 @@ use crate::{
 /// How long a page of `list` may take by default. Unlike other calls, it needs many round trips.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long `revoke` may take by default. After a timeout its effect is unknown, and repeating it
+/// could take the key from the next holder.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The configuration of a locker that acquires no lease, so only `op_timeout` matters. Its
 /// environment variable overrides `defaults`.
 fn config(defaults: ConfigBuilder) -> Result<Config, Failure> {
@@ -171,5 +175,5 @@ pub(crate) async fn revoke(args: &Revoke, server: &Server) -> Result<u8, Failure
         Ok(u8::from(leases == 0))
     };
 
-    run_query(server, Config::builder(), revoking).await
+    run_query(server, Config::builder().op_timeout(REVOKE_TIMEOUT), revoking).await
 }

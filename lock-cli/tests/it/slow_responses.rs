@@ -132,20 +132,38 @@ fn nonblocking_run_fails_early_if_server_stops_responding() {
     assert!(output.status == 69 && output.stderr.contains("response_timeout"), "{output:?}");
 }
 
+/// Returns the URL of a proxy that pauses the server's writes for 5 s at the key `report`.
+fn proxy_with_write_pause(env: &TestEnv) -> io::Result<String> {
+    let admin = TcpStream::connect(("127.0.0.1", env.server.listen()))?;
+    proxy_with_fault(env.server.listen(), move || {
+        let paused = (&admin)
+            .write_all(b"CLIENT PAUSE 5000 WRITE\r\n")
+            .and_then(|()| (&admin).read_exact(&mut [0; "+OK\r\n".len()]));
+        assert!(paused.is_ok(), "{paused:?}");
+    })
+}
+
 #[test]
 fn redis_write_pause_skips_no_job() {
     let env = TestEnv::new();
-    let admin = TcpStream::connect(("127.0.0.1", env.server.listen())).unwrap();
-    let pause = move || {
-        (&admin).write_all(b"CLIENT PAUSE 5000 WRITE\r\n").unwrap();
-        (&admin).read_exact(&mut [0; "+OK\r\n".len()]).unwrap();
-    };
-    let url = proxy_with_fault(env.server.listen(), pause).unwrap();
+    let url = proxy_with_write_pause(&env).unwrap();
 
     let started = env.now();
     let output = env.run(&["--url", &url, "run", "-n", "report", "echo", "ran"]);
     assert!(env.now().since(started) > Duration::from_secs(4), "{output:?}");
     assert_eq!((output.status, &*output.stdout, &*output.stderr), (0, "ran\n", ""));
+}
+
+#[test]
+fn revoke_outlasts_a_redis_write_pause() {
+    let env = TestEnv::new();
+    assert_eq!(env.run(&["run", "--min-hold", "5m", "report", "true"]).status, 0);
+    let url = proxy_with_write_pause(&env).unwrap();
+
+    let started = env.now();
+    let output = env.run(&["--url", &url, "revoke", "report"]);
+    assert_eq!((output.status, &*output.stdout, &*output.stderr), (0, "1\n", ""));
+    assert!(env.now().since(started) > Duration::from_secs(4), "{output:?}");
 }
 
 #[test]
