@@ -265,12 +265,17 @@ impl<'a> Facts<'a> {
     /// Whether an old primary behind one address has begun a new epoch, and runs during this
     /// interval. No process can tell it from its successor.
     pub(super) fn has_two_newest_primaries(&self, from: Time, to: Time) -> bool {
+        self.deployment.setup == Setup::Address && self.has_restarted_old_primary(from, to)
+    }
+
+    /// Whether an old primary has restarted before its demotion, and runs during this interval.
+    pub(super) fn has_restarted_old_primary(&self, from: Time, to: Time) -> bool {
         let has_restarted = |outage: &Outage| {
             let OutageKind::Failover { demoted, .. } = outage.kind else { return false };
             let mut starts = self.observed.other_starts.iter();
             demoted >= from && starts.any(|at| (outage.back..demoted.min(to)).contains(at))
         };
-        self.deployment.setup == Setup::Address && self.outages().any(has_restarted)
+        self.outages().any(has_restarted)
     }
 
     pub(super) fn may_be_revoked(&self, index: usize, until: Time) -> bool {
