@@ -17,7 +17,7 @@ use rustix::process::Signal;
 
 use crate::{
     postgres::use_postgres,
-    support::{CliProcess, TestEnv, signal, until},
+    support::{CliProcess, Output, TestEnv, signal, until},
 };
 
 const MANUAL: &str = include_str!("../../../docs/cli.md");
@@ -129,16 +129,19 @@ impl<'a> Fleet<'a> {
         fs::remove_file(self.env.file("busy")).unwrap();
         assert_eq!((self.status(line), self.count("runs")), (75, 1));
 
-        let Host { process, link: _link } = self.start("leasehold revoke report");
-        let revoked = process.wait();
+        let revoked = self.start("leasehold revoke report").wait();
         assert_eq!(revoked.status, 0, "{revoked:?}");
         assert_eq!((self.status(line), self.count("runs")), (0, 2));
     }
 }
 
 impl Host {
+    fn wait(self) -> Output {
+        self.process.wait()
+    }
+
     fn status(self) -> i32 {
-        self.process.wait().status
+        self.wait().status
     }
 }
 

@@ -1,4 +1,5 @@
 //! Tests cron jobs and admin commands on a server that responds slowly.
+#![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
 
 use std::{
     io::{self, Read as _, Write as _},
@@ -133,20 +134,19 @@ fn nonblocking_run_fails_early_if_server_stops_responding() {
 }
 
 /// Returns the URL of a proxy that pauses the server's writes for 5 s at the key `report`.
-fn proxy_with_write_pause(env: &TestEnv) -> io::Result<String> {
-    let admin = TcpStream::connect(("127.0.0.1", env.server.listen()))?;
-    proxy_with_fault(env.server.listen(), move || {
-        let paused = (&admin)
-            .write_all(b"CLIENT PAUSE 5000 WRITE\r\n")
-            .and_then(|()| (&admin).read_exact(&mut [0; "+OK\r\n".len()]));
-        assert!(paused.is_ok(), "{paused:?}");
-    })
+fn proxy_with_write_pause(env: &TestEnv) -> String {
+    let admin = TcpStream::connect(("127.0.0.1", env.server.listen())).unwrap();
+    let pause = move || {
+        (&admin).write_all(b"CLIENT PAUSE 5000 WRITE\r\n").unwrap();
+        (&admin).read_exact(&mut [0; "+OK\r\n".len()]).unwrap();
+    };
+    proxy_with_fault(env.server.listen(), pause).unwrap()
 }
 
 #[test]
 fn redis_write_pause_skips_no_job() {
     let env = TestEnv::new();
-    let url = proxy_with_write_pause(&env).unwrap();
+    let url = proxy_with_write_pause(&env);
 
     let started = env.now();
     let output = env.run(&["--url", &url, "run", "-n", "report", "echo", "ran"]);
@@ -158,7 +158,7 @@ fn redis_write_pause_skips_no_job() {
 fn revoke_outlasts_a_redis_write_pause() {
     let env = TestEnv::new();
     assert_eq!(env.run(&["run", "--min-hold", "5m", "report", "true"]).status, 0);
-    let url = proxy_with_write_pause(&env).unwrap();
+    let url = proxy_with_write_pause(&env);
 
     let started = env.now();
     let output = env.run(&["--url", &url, "revoke", "report"]);
