@@ -77,11 +77,9 @@ async fn process_that_was_only_refused_replaces_its_silent_subscriptions() {
     let refused = follower.try_acquire(&exclusive("k")).await.unwrap();
     assert!(matches!(refused, TryAcquire::Held(_)), "{refused:?}");
 
-    let subscribers = |server: &RedisServer| {
-        server.command(&["PUBSUB", "NUMSUB", "lh:entries:0:0"]).list().remove(1).int()
-    };
     for (server, relay) in servers.iter().zip(&relays) {
-        eventually("both have subscribed", async || subscribers(server) == 2).await;
+        eventually("both have subscribed", async || server.subscribers("lh:entries:0:0") == 2)
+            .await;
         relay.silence_subscriptions();
     }
 

@@ -175,6 +175,11 @@ impl RedisServer {
         calls.unwrap_or(0)
     }
 
+    /// Returns how many clients have subscribed to this channel.
+    pub fn subscribers(&self, channel: &str) -> i64 {
+        self.command(&["PUBSUB", "NUMSUB", channel]).list().remove(1).int()
+    }
+
     /// Returns how many errors with this code, such as `NOSCRIPT`, the server has sent.
     pub fn refusals(&self, code: &str) -> u64 {
         let stats = self.info("errorstats", &format!("errorstat_{code}"));

@@ -56,8 +56,7 @@ async fn revoke_notifies_the_holder_in_another_process() {
     let server = RedisServer::start();
     let holder = Locker::new(connect(&server).await);
     holder.acquire("first").await.unwrap().finish().await.unwrap();
-    let subscribers = || server.command(&["PUBSUB", "NUMSUB", "lh:revoked"]).list().remove(1).int();
-    eventually("the holder subscribes", async || subscribers() == 1).await;
+    eventually("the holder subscribes", async || server.subscribers("lh:revoked") == 1).await;
     let guard = holder.lock("k").ttl(Duration::from_secs(60)).await.unwrap();
 
     assert_eq!(connect(&server).await.revoke(&key("k")).await.unwrap().leases, 1);

@@ -31,9 +31,7 @@ async fn waiter_wakes_when_another_library_releases_the_key() {
         });
 
         eventually("the client subscribes", async || {
-            let subscribers =
-                server.command(&["PUBSUB", "NUMSUB", "__keyspace@0__:order:7"]).list();
-            subscribers[1].clone().int() == 1
+            server.subscribers("__keyspace@0__:order:7") == 1
         })
         .await;
         // Let the waiter's backoff grow.

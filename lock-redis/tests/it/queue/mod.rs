@@ -59,7 +59,7 @@ fn timed<T>(process: &Process, work: impl FnOnce() -> T) -> (T, Duration) {
 fn wait_for_revocation_subscription(process: &Process, server: &RedisServer) {
     until("the process subscribes to revocations", || {
         process.run_for(Duration::from_millis(5));
-        server.command(&["PUBSUB", "NUMSUB", "lh:revoked:keys"]).list().pop().unwrap().int() == 1
+        server.subscribers("lh:revoked:keys") == 1
     });
 }
 

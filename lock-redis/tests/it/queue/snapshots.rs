@@ -49,7 +49,7 @@ async fn copies_of_a_memory_snapshot_exclude_each_other() {
     eventually("the copies subscribe to one channel", async || {
         let channels = server.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list();
         let [channel] = &channels[..] else { return false };
-        server.command(&["PUBSUB", "NUMSUB", &channel.clone().text()]).list().remove(1).int() == 3
+        server.subscribers(&channel.clone().text()) == 3
     })
     .await;
 
