@@ -69,10 +69,10 @@ impl Node {
         self.connector.runtime().spawn(Box::pin(async move {
             let node = || Weak::clone(&node);
             let mut tasks = vec![watch(node()).boxed(), sweep(node()).boxed()];
-            tasks.extend(
-                has_quarantine
-                    .then(|| while_holding(node(), |node| node.check_epoch().boxed()).boxed()),
-            );
+            if has_quarantine {
+                tasks.push(while_holding(node(), |node| node.check_epoch().boxed()).boxed());
+                tasks.push(complete_copies(node()).boxed());
+            }
             if setup == Setup::Cluster && has_quarantine {
                 tasks.push(while_holding(node(), |node| node.query_voters().boxed()).boxed());
             }
@@ -287,6 +287,19 @@ async fn while_holding(weak: Weak<Node>, check: fn(&Node) -> BoxFuture<'_, ()>) 
             change.changed().await.ok()?;
         }
         runtime.sleep(EPOCH_CHECK_INTERVAL).await;
+    }
+}
+
+/// Reads missing pieces of other manifests as soon as they are known to be missing. This sends no
+/// heartbeat, since a whole fleet may be returning at once.
+async fn complete_copies(weak: Weak<Node>) -> Option<()> {
+    let are_missing = weak.upgrade()?.registration()?.pieces_are_missing();
+    loop {
+        are_missing.notified().await;
+        // Without a connection, this starts a reconnect, and the next heartbeat reads the pieces.
+        if let Some(link) = weak.upgrade()?.try_nth(0) {
+            link.session()?.read_missing_pieces().await;
+        }
     }
 }
 

@@ -41,6 +41,14 @@ impl Session<'_> {
         }
     }
 
+    /// Reads the pieces that the copies of other manifests lack. If that fails, the next heartbeat
+    /// does it, and is sent at once.
+    pub(crate) async fn read_missing_pieces(self) {
+        if self.copy_manifests().await.is_err() {
+            self.registration.heartbeat_is_due.notify_one();
+        }
+    }
+
     /// Renews the registry entry. An idle process only reads, and yields to other rounds.
     async fn renew_entry(self) -> Result<()> {
         loop {
@@ -129,7 +137,7 @@ impl Session<'_> {
     /// Completes the copies of the others' manifests. Other rounds get the round lock in between.
     async fn copy_manifests(self) -> Result<()> {
         loop {
-            let guard = self.lock_round().await?;
+            let guard = self.lock_round_without_preempting().await?;
             let Some(missing) = self.with(|cx| copying::request_missing(cx)) else { return Ok(()) };
             if !self.copy(&guard, missing).await? {
                 return Ok(());
