@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use leasehold::{Backoff, Effect, Error, ErrorKind, Locker};
+use leasehold::{Backoff, Effect, Error, ErrorKind, Locker, Loss};
 use leasehold_memory::MemoryBackend;
 
 use crate::support::{Faults, assert_free, manual_locker, ms, poll_times, secs, spawn};
@@ -35,6 +35,42 @@ async fn expired_grant_is_retried_if_the_wait_has_time_left() {
         clock.settle().await;
         assert_free(&locker, "k").await;
     }
+}
+
+#[tokio::test]
+async fn unconfirmed_grant_is_released_and_retried() {
+    let (locker, faults, clock) = manual_locker();
+    faults.unconfirms_next_grant.store(true, Ordering::SeqCst);
+    let waiting = spawn(locker.lock("k").wait(secs(10)));
+    clock.advance(secs(1)).await;
+
+    let guard = waiting.await.unwrap().unwrap();
+    assert!(guard.is_valid(), "{:?}", guard.loss());
+    assert_eq!([&faults.acquires, &faults.releases].map(Faults::count), [2, 1]);
+}
+
+/// Its first step is a single attempt for all keys.
+#[tokio::test]
+async fn unconfirmed_grant_of_a_set_is_retried() {
+    let (locker, faults, clock) = manual_locker();
+    faults.unconfirms_next_grant.store(true, Ordering::SeqCst);
+    let waiting = spawn(locker.lock_all(["a", "b"]).wait(secs(10)));
+    clock.advance(secs(1)).await;
+
+    let set = waiting.await.unwrap().unwrap();
+    assert!(set.is_valid(), "{:?}", set.loss());
+    assert!(!faults.unconfirms_next_grant.load(Ordering::SeqCst));
+}
+
+/// A second request would only wait for the hold of the first.
+#[tokio::test]
+async fn unconfirmed_grant_with_a_min_hold_is_returned_as_lost() {
+    let (locker, faults, clock) = manual_locker();
+    faults.unconfirms_next_grant.store(true, Ordering::SeqCst);
+    let waiting = spawn(locker.lock("k").min_hold(secs(20)).wait(secs(10)));
+    clock.advance(secs(11)).await;
+
+    assert_eq!(waiting.await.unwrap().unwrap().loss(), Some(Loss::Unconfirmed));
 }
 
 #[tokio::test]

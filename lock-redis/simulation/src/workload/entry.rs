@@ -37,8 +37,10 @@ impl LogEntry<'_> {
         // The client's clock may run fast, and so end the wait slightly early.
         let is_in_time =
             self.worker.now() < requested_at + options.wait * 98 / 100 && !options.resumes;
+        // A second request would wait for the minimum hold of this one.
+        let is_final = !options.min_hold.is_zero() && guard.loss() == Some(Loss::Unconfirmed);
         self.expect(
-            guard.is_valid() || !is_in_time,
+            guard.is_valid() || !is_in_time || is_final,
             "a wait has ended with a guard that is over",
             Excuse::Servers,
         );
