@@ -7,7 +7,10 @@ use std::{
     env, fs,
     os::unix::fs::PermissionsExt as _,
     path::Path,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     thread,
     time::Duration,
 };
@@ -146,7 +149,13 @@ impl Host {
 }
 
 /// Runs `scenario` with each of these lines on both servers, all at the same time.
+///
+/// Scenarios take turns. Together they start so many processes that, on two cores, the servers and
+/// relays can get no CPU time for seconds.
 fn with_each(lines: &[&str], scenario: impl Fn(&mut Fleet<'_>, &str) + Sync) {
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+
     let postgres = PostgresServer::start();
     thread::scope(|scope| {
         for (name, server) in [("Redis", None), ("PostgreSQL", Some(&postgres))] {
@@ -225,7 +234,11 @@ fn cron_job_is_not_repeated_after_its_host_is_cut_off() {
 fn cron_job_is_not_repeated_by_a_grant_after_the_hold() {
     with_each_cron_line(|fleet, line| {
         let line = &line.replace("--min-hold 2h", "--min-hold 10s");
-        let is_held = || fleet.status("leasehold inspect -q report") == 0;
+        let is_held = || {
+            let inspected = fleet.start("leasehold inspect -q report").wait();
+            assert!(inspected.status <= 1, "{inspected:?}");
+            inspected.status == 0
+        };
         assert_eq!(fleet.status(line), 0);
 
         fleet.env.sleep(Duration::from_secs(3));
