@@ -1,11 +1,17 @@
 //! Checks that each server has one registry, which lists only processes that may hold leases.
 
+use std::time::Duration;
+
 use super::{facts::Facts, manifests::SETTLE_TIME, observations::Heartbeat};
 use crate::{
     client_log::Acquisition,
     setup::Setup,
     workload_config::{Role, WorkloadConfig},
 };
+
+/// How long an entry can outlast a quarantine. Its process takes up to 1 s to notice the end, and
+/// only its next periodic heartbeat, 3 s later, removes the entry.
+const REMOVAL_TIME: Duration = Duration::from_secs(4);
 
 /// All processes of a server must use the same registry. Otherwise each registry would open without
 /// waiting for the absent holders of the other.
@@ -30,6 +36,7 @@ pub(super) fn needless_entry(facts: &Facts<'_>, workload: &WorkloadConfig) -> Op
             && workload.role(beat.client) == Role::Idle
             && !facts.acquisitions().any(is_recent)
             && facts.is_fault_free(beat.at, beat.at)
+            && !facts.has_quarantine(beat.at.saturating_sub(REMOVAL_TIME), beat.at)
     };
 
     let beat = facts.heartbeats().find(is_needless)?;
