@@ -14,7 +14,7 @@ use futures::{
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::{Loss, record::Record};
-use crate::{LockKey, Runtime, Sleep, runtime::Exclusive};
+use crate::{LockKey, Runtime, Sleep, per_process::PerProcess, runtime::Exclusive};
 
 /// The tasks that renew and release leases. They stop when their executor shuts down.
 pub(crate) trait BackgroundTasks: Send + Sync {
@@ -42,6 +42,10 @@ pub struct Lost {
     record: Arc<Record>,
     runtime: Runtime,
     background: Weak<dyn BackgroundTasks>,
+    wakeups: PerProcess<Wakeups>,
+}
+
+struct Wakeups {
     cancelled: Pin<Box<WaitForCancellationFutureOwned>>,
     /// A timer for the lease's end. An extension may have moved that end after the timer was set.
     alarm: Exclusive<Option<Sleep>>,
@@ -54,27 +58,30 @@ impl Lost {
         background: Weak<dyn BackgroundTasks>,
     ) -> Self {
         let cancelled = Box::pin(record.lost().clone().cancelled_owned());
-        Self { record, runtime, background, cancelled, alarm: Exclusive::new(None) }
+        let wakeups = PerProcess::new(Wakeups { cancelled, alarm: Exclusive::new(None) });
+        Self { record, runtime, background, wakeups }
     }
 
     /// The key that the loss is about, once it is ready.
     pub(crate) fn key(&self) -> &LockKey {
         self.record.lost_key()
     }
+}
 
+impl Wakeups {
     /// Ends the lease if its time is up, even if the task that renews leases no longer runs.
-    fn watch(&mut self, context: &mut Context<'_>) {
+    fn watch(&mut self, record: &Record, runtime: &Runtime, context: &mut Context<'_>) {
         let alarm = self.alarm.get_mut();
         loop {
-            self.record.tick_loss(self.runtime.now());
-            let Some(end) = self.record.certain_end() else {
+            record.tick_loss(runtime.now());
+            let Some(end) = record.certain_end() else {
                 return;
             };
 
-            if alarm.is_none() && !self.runtime.clock().can_sleep() {
+            if alarm.is_none() && !runtime.clock().can_sleep() {
                 return;
             }
-            let timer = alarm.get_or_insert_with(|| self.runtime.sleep_until(end));
+            let timer = alarm.get_or_insert_with(|| runtime.sleep_until(end));
             if timer.as_mut().poll(context).is_pending() {
                 return;
             }
@@ -87,9 +94,12 @@ impl Future for Lost {
     type Output = Loss;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Loss> {
-        resume(&self.background);
-        self.watch(context);
-        self.cancelled.as_mut().poll(context).map(|()| self.record.loss().unwrap_or(Loss::Expired))
+        let Self { record, runtime, background, wakeups } = &mut *self;
+        resume(background);
+        let Some(wakeups) = wakeups.get_mut() else { return Poll::Ready(Loss::Expired) };
+
+        wakeups.watch(record, runtime, context);
+        wakeups.cancelled.as_mut().poll(context).map(|()| record.loss().unwrap_or(Loss::Expired))
     }
 }
 
@@ -106,7 +116,7 @@ impl std::fmt::Debug for Lost {
 #[must_use = "futures do nothing unless polled"]
 pub struct Expiring {
     background: Weak<dyn BackgroundTasks>,
-    expires: Exclusive<BoxFuture<'static, ()>>,
+    expires: PerProcess<Exclusive<BoxFuture<'static, ()>>>,
 }
 
 impl Expiring {
@@ -131,7 +141,7 @@ impl Expiring {
             }
         });
 
-        Self { background, expires: Exclusive::new(expires) }
+        Self { background, expires: PerProcess::new(Exclusive::new(expires)) }
     }
 }
 
@@ -140,7 +150,9 @@ impl Future for Expiring {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         resume(&self.background);
-        self.expires.get_mut().poll_unpin(context)
+        self.expires
+            .get_mut()
+            .map_or(Poll::Ready(()), |expires| expires.get_mut().poll_unpin(context))
     }
 }
 

@@ -8,18 +8,19 @@ use std::{
     collections::{BTreeMap, HashMap},
     fmt, mem,
     pin::Pin,
+    sync::MutexGuard,
     task::{Context, Poll, Waker},
 };
 
 use foldhash::fast::RandomState;
 use futures::future::BoxFuture;
 
-use crate::{mutex::Mutex, opaque::Opaque};
+use crate::{mutex::Mutex, opaque::Opaque, per_process::PerProcess};
 
 /// The pending futures with the output `T` that nobody polls at this moment.
 ///
 /// No future is polled or dropped under the mutex, since that calls the backend.
-pub(super) struct Parking<T>(Opaque<Mutex<State<T>>>);
+pub(super) struct Parking<T>(Opaque<PerProcess<Mutex<State<T>>>>);
 
 struct State<T> {
     /// A future that was first parked later has a greater number.
@@ -43,7 +44,18 @@ enum Stage<T> {
     Ended,
 }
 
+impl<T> State<T> {
+    fn empty(is_closed: bool) -> Mutex<Self> {
+        Mutex::new(Self { parked: HashMap::default(), last_number: 0, is_closed })
+    }
+}
+
 impl<T> Parking<T> {
+    /// A forked child sees an inherited parking as closed and empty.
+    fn state(&self) -> MutexGuard<'_, State<T>> {
+        self.0.get_or_replace(|| State::empty(true)).lock()
+    }
+
     /// Makes `future` wait here whenever it is pending.
     pub(super) fn wrap(&self, future: BoxFuture<'static, T>) -> Closable<T> {
         Closable { parking: Self(self.0.clone()), stage: Stage::New(future), take: Self::take }
@@ -53,7 +65,7 @@ impl<T> Parking<T> {
     /// thread is polling is dropped by that thread, at the end of the poll.
     pub(super) fn close(&self) {
         let callers: BTreeMap<u64, Waker> = {
-            let mut state = self.0.lock();
+            let mut state = self.state();
             state.is_closed = true;
             state.parked.iter().map(|(number, (_, caller))| (*number, caller.clone())).collect()
         };
@@ -62,7 +74,7 @@ impl<T> Parking<T> {
 
     /// Drops all futures, the oldest first.
     pub(super) fn clear(&self) {
-        let parked: BTreeMap<_, _> = self.0.lock().parked.drain().collect();
+        let parked: BTreeMap<_, _> = self.state().parked.drain().collect();
         drop(parked);
     }
 
@@ -73,7 +85,7 @@ impl<T> Parking<T> {
         future: BoxFuture<'static, T>,
         caller: Waker,
     ) -> Option<u64> {
-        let mut state = self.0.lock();
+        let mut state = self.state();
         if state.is_closed {
             return None;
         }
@@ -86,7 +98,7 @@ impl<T> Parking<T> {
 
     /// Takes a future out. If this is closed, it drops the future and returns `None`.
     fn take(&self, number: u64) -> Option<BoxFuture<'static, T>> {
-        let mut state = self.0.lock();
+        let mut state = self.state();
         let (future, _caller) = state.parked.remove(&number)?;
         let is_open = !state.is_closed;
         drop(state);
@@ -128,11 +140,7 @@ impl<T> Drop for Closable<T> {
 
 impl<T: 'static> Default for Parking<T> {
     fn default() -> Self {
-        Self(Opaque::new(Mutex::new(State {
-            parked: HashMap::default(),
-            last_number: 0,
-            is_closed: false,
-        })))
+        Self(Opaque::new(PerProcess::new(State::empty(false))))
     }
 }
 

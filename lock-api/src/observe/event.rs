@@ -17,11 +17,11 @@ use tracing::{
 
 use super::{
     emit::{self, series},
-    outbox::{Outbox, Report},
+    outbox::{Report, StaticOutbox},
 };
 use crate::this_thread::{Canary, is_on_background_thread};
 
-pub(super) static EVENTS: Outbox<Event> = Outbox::new();
+pub(super) static EVENTS: StaticOutbox<Event> = StaticOutbox::new(Default::default);
 
 thread_local! {
     /// On a background thread, the span of the caller whose operation is being polled.

@@ -7,10 +7,12 @@
 use std::{
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError},
     thread,
     time::Duration,
 };
+
+use crate::per_process::PerProcess;
 
 /// How many reports wait at most. Further ones are dropped and counted.
 const CAPACITY: usize = 32_768;
@@ -34,6 +36,9 @@ pub(super) trait Report: Send + 'static {
     fn report_dropped(count: u64);
 }
 
+/// An outbox in a `static`. A forked child delivers only its own reports.
+pub(super) type StaticOutbox<R> = LazyLock<PerProcess<Outbox<R>>>;
+
 /// The reports of one kind, of all background threads.
 pub(super) struct Outbox<R> {
     state: Mutex<State<R>>,
@@ -51,7 +56,6 @@ struct State<R> {
     /// For how long flushes have waited since the last delivery.
     stalled_for: Duration,
     thread: ThreadState,
-    process: Option<forkguard::Guard>,
 }
 
 /// The state of the delivery thread.
@@ -63,25 +67,22 @@ enum ThreadState {
     Busy,
 }
 
-impl<R> State<R> {
-    const EMPTY: Self = Self {
-        queue: Vec::new(),
-        posted: 0,
-        delivered: 0,
-        flush_target: 0,
-        dropped: 0,
-        stalled_for: Duration::ZERO,
-        thread: ThreadState::Absent,
-        process: None,
-    };
+impl<R> Default for Outbox<R> {
+    fn default() -> Self {
+        let state = Mutex::new(State {
+            queue: Vec::new(),
+            posted: 0,
+            delivered: 0,
+            flush_target: 0,
+            dropped: 0,
+            stalled_for: Duration::ZERO,
+            thread: ThreadState::Absent,
+        });
+        Self { state, has_work: Condvar::new(), has_delivered: Condvar::new() }
+    }
 }
 
 impl<R: Report> Outbox<R> {
-    pub(super) const fn new() -> Self {
-        let state = Mutex::new(State::EMPTY);
-        Self { state, has_work: Condvar::new(), has_delivered: Condvar::new() }
-    }
-
     /// Queues a report. Returns `false` if it was dropped, since the queue is full.
     pub(super) fn post(&'static self, report: R) -> bool {
         let mut state = self.state();
@@ -183,13 +184,7 @@ impl<R: Report> Outbox<R> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<R>> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.process.get_or_insert_with(forkguard::new).detected_fork() {
-            // The reports and the thread are the parent's.
-            let own = State { process: state.process.take(), ..State::EMPTY };
-            mem::forget(mem::replace(&mut *state, own));
-        }
-        state
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -217,7 +212,7 @@ mod tests {
 
     #[test]
     fn flush_or_high_water_mark_ends_the_batch_delay() {
-        static OUTBOX: Outbox<Signal> = Outbox::new();
+        static OUTBOX: StaticOutbox<Signal> = StaticOutbox::new(Default::default);
         let (sender, delivered) = sync_channel(CAPACITY);
         let post = || assert!(OUTBOX.post(Signal(sender.clone())));
 

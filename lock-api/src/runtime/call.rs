@@ -75,6 +75,11 @@ pub(super) async fn call<T: Send + 'static>(task: BoxFuture<'static, T>, thread:
             return Poll::Pending;
         }
 
+        // The thread may have held the mutex at a fork. The caller's timeout then ends the call.
+        if thread.is_forked() {
+            return Poll::Pending;
+        }
+
         let mut state = caller.call.state.lock();
         if let Some(waker) = &mut state.caller {
             waker.clone_from(context.waker());

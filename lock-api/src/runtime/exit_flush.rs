@@ -10,13 +10,13 @@ use std::{
 };
 
 use super::exit_hooks::UserThread;
-use crate::observe;
+use crate::{observe, per_process::PerProcess};
 
 /// The maximum time that a thread waits for its exit guards.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
-    static THREAD_FLUSH: FlushOnDrop = FlushOnDrop(Arc::default(), UserThread::current());
+    static THREAD_FLUSH: FlushOnDrop = FlushOnDrop(PerProcess::default(), UserThread::current());
     /// How much longer the thread may wait after `THREAD_FLUSH` was destroyed.
     static TIME_LEFT: Cell<Duration> = const { Cell::new(FLUSH_TIMEOUT) };
     /// On a background thread, the exit guard whose final drop is in progress.
@@ -46,7 +46,7 @@ struct State {
     is_awaited: bool,
 }
 
-struct FlushOnDrop(Arc<ExitFlush>, Option<UserThread>);
+struct FlushOnDrop(PerProcess<Arc<ExitFlush>>, Option<UserThread>);
 
 impl ExitGuard {
     fn open(flush: Arc<ExitFlush>) -> Self {

@@ -14,6 +14,7 @@ use std::{
 use async_trait::async_trait;
 use futures::{FutureExt as _, future::OptionFuture};
 use leasehold::{
+    __internal::leak_if_forked,
     Backoff, Capabilities, Capability, Error, Extension, FencingToken, HealthReport, KeyPage,
     KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Release, Result, Revoked,
     Runtime, Timestamp, Ttl,
@@ -122,6 +123,12 @@ impl PlainRedis {
     /// This method is cancel safe.
     pub async fn health(&self) -> Result<Health> {
         self.redis.health().await
+    }
+}
+
+impl Drop for PlainRedis {
+    fn drop(&mut self) {
+        leak_if_forked(self.runtime(), &self.freed);
     }
 }
 

@@ -1,9 +1,9 @@
 //! Tests forking, `block_on` inside a task, and running out of file descriptors.
 
-use std::{fs::File, panic::AssertUnwindSafe, process, time::Duration};
+use std::{fs::File, panic::AssertUnwindSafe, process, thread, time::Duration};
 
-use futures::executor::block_on;
-use leasehold::{ErrorKind, Runtime};
+use futures::{FutureExt as _, executor::block_on};
+use leasehold::{Error, ErrorKind, Loss, Runtime};
 use leasehold_postgres::PostgresBackend;
 use leasehold_redis::RedisBackend;
 use leasehold_test_servers::{PostgresServer, RedisServer};
@@ -21,13 +21,14 @@ fn assert_passes_in_fork<T>(value: T, child: impl FnOnce(T)) -> T {
     };
 
     let pid = Pid::from_raw(pid).unwrap();
-    let clock = Runtime::background();
     for _ in 0..1_000 {
         if let Some((_, status)) = waitpid(Some(pid), WaitOptions::NOHANG).unwrap() {
             assert_eq!(status.exit_status(), Some(0));
             return value;
         }
-        block_on(clock.sleep(Duration::from_millis(10)));
+        // A timer thread that exits during the next fork could hold a lock that the child needs.
+        #[expect(clippy::disallowed_methods, reason = "the child runs in real time")]
+        thread::sleep(Duration::from_millis(10));
     }
 
     kill_process(pid, Signal::KILL).unwrap();
@@ -72,6 +73,72 @@ fn inherited_locker_fails_after_fork_and_parent_keeps_leases() {
             assert!(!block_on(parent_locker.is_locked("c")).unwrap());
         });
     });
+}
+
+#[test]
+fn child_waits_for_no_mutex_that_was_held_at_the_fork() {
+    in_subprocess(|| {
+        on_each_backend(|url| {
+            let locker = connect_blocking(url);
+            let guard = block_on(locker.acquire("held")).unwrap();
+
+            // This keeps the background thread busy with the locker's and the lease's state.
+            let (busy_locker, lease) = (locker.clone(), guard.lease().clone());
+            locker.runtime().spawn(Box::pin(async move {
+                while !busy_locker.try_acquire("busy").await.is_err_and(|error| is_closed(&error)) {
+                    let _may_time_out = lease.extend(Duration::from_secs(30)).await;
+                }
+            }));
+
+            let (mut lost, mut expiring) = (guard.lost(), guard.expiring());
+            assert!((&mut lost).now_or_never().is_none());
+            assert!((&mut expiring).now_or_never().is_none());
+            let mut waiting = Box::pin(locker.lock("held").wait_forever().acquire());
+            assert!((&mut waiting).now_or_never().is_none());
+
+            let mut inherited = (locker, guard, lost, expiring, waiting);
+            for _ in 0..40 {
+                inherited = assert_passes_in_fork(inherited, |inherited| {
+                    let (locker, guard, lost, expiring, waiting) = inherited;
+                    assert!(is_closed(&block_on(waiting).unwrap_err()));
+                    assert_eq!(block_on(lost), Loss::Expired);
+                    block_on(expiring);
+                    assert!(!guard.is_valid() && guard.lost_token().is_cancelled());
+                    assert!(is_closed(&block_on(locker.acquire("other")).unwrap_err()));
+
+                    drop(guard);
+                    let _nothing_is_confirmed = block_on(locker.shutdown(Duration::from_secs(60)));
+                });
+            }
+
+            let (locker, guard, _, _, waiting) = inherited;
+            block_on(guard.finish()).unwrap();
+            block_on(block_on(waiting).unwrap().finish()).unwrap();
+            assert!(block_on(locker.shutdown(Duration::from_secs(10))).taken_away.is_empty());
+        });
+    });
+}
+
+#[test]
+fn child_cannot_release_the_parents_lease_on_a_tokio_runtime() {
+    in_subprocess(|| {
+        run_with_deadline(RedisServer::start().url(), |url| {
+            let executor =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let connecting = RedisBackend::builder(url).runtime(Runtime::tokio()).connect();
+            let locker = leasehold::Locker::new(executor.block_on(connecting).unwrap());
+            let guard = executor.block_on(locker.acquire("a")).unwrap();
+
+            let guard = assert_passes_in_fork(guard, |guard| {
+                assert!(is_closed(&executor.block_on(guard.release()).unwrap_err()));
+            });
+            executor.block_on(guard.finish()).unwrap();
+        });
+    });
+}
+
+fn is_closed(error: &Error) -> bool {
+    error.kind() == ErrorKind::Closed
 }
 
 #[test]
