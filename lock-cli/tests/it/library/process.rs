@@ -83,15 +83,17 @@ fn child_waits_for_no_mutex_that_was_held_at_the_fork() {
             let guard = block_on(locker.acquire("held")).unwrap();
 
             // This keeps the background thread busy with the locker's and the lease's state.
-            let (busy_locker, lease) = (locker.clone(), guard.lease().clone());
+            let busy_locker = locker.clone();
+            let lease = guard.lease().clone();
             locker.runtime().spawn(Box::pin(async move {
                 while !busy_locker.try_acquire("busy").await.is_err_and(|error| is_closed(&error)) {
                     let _may_time_out = lease.extend(Duration::from_secs(30)).await;
                 }
             }));
 
-            let (mut lost, mut expiring) = (guard.lost(), guard.expiring());
+            let mut lost = guard.lost();
             assert!((&mut lost).now_or_never().is_none());
+            let mut expiring = guard.expiring();
             assert!((&mut expiring).now_or_never().is_none());
             let mut waiting = Box::pin(locker.lock("held").wait_forever().acquire());
             assert!((&mut waiting).now_or_never().is_none());
