@@ -1,10 +1,10 @@
 //! The subcommands for operators: `inspect`, `list`, `revoke` and `elect --listen`.
 
-use std::{collections::HashSet, mem, time::Duration};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use leasehold::{
     __internal::variables::value_of, Config, ConfigBuilder, Error, KeyPage, KeyState, Leader,
-    ListRequest, Locker, Runtime, Ttl,
+    ListRequest, LockKey, Locker, Runtime, Ttl,
 };
 
 use crate::{
@@ -55,7 +55,7 @@ async fn run_query(
 
 /// Prints who holds a key, and who waits for it.
 pub(crate) async fn inspect(args: &Inspect, server: &Server) -> Result<u8, Failure> {
-    let key = leasehold::LockKey::new(&args.key)?;
+    let key = LockKey::new(&args.key)?;
     let holders = async |locker: Option<&Locker>| {
         let state = match locker {
             Some(locker) => locker.inspect(&key).await?,
@@ -67,9 +67,8 @@ pub(crate) async fn inspect(args: &Inspect, server: &Server) -> Result<u8, Failu
         }
         if args.json {
             show::json(&show::Key::new(&key, &state))?;
-        } else if state.is_in_use() {
-            show::line(show::INSPECT_HEADER)?;
-            show::rows(&state).try_for_each(|row| show::line(&row))?;
+        } else {
+            show::holders_and_waiters(&state)?;
         }
 
         // Only a summary says whether shared leases may be missing.
@@ -129,28 +128,22 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
     }
 }
 
-/// Prints every key in use, page by page, in the order of the server.
+/// Prints every key in use. JSON is printed page by page, but a table needs all its rows first.
 pub(crate) async fn list(args: &List, server: &Server) -> Result<u8, Failure> {
     let first = ListRequest::new(&args.prefix)?.page_size(ListRequest::MAX_PAGE)?;
+    let mut found: BTreeMap<LockKey, KeyState> = BTreeMap::new();
     let pages = async |locker: Option<&Locker>| {
         let Some(locker) = locker else { return Ok(0) };
 
-        let mut seen = HashSet::new();
         let mut request = first.clone();
         loop {
             let KeyPage { keys, next } = locker.list_page(&request).await?;
             for listed in keys {
-                if seen.is_empty() && !args.json {
-                    show::line(show::LIST_HEADER)?;
-                }
                 // The server can return a name twice.
-                if seen.insert(listed.key.clone()) {
-                    if args.json {
-                        show::json(&show::Key::new(&listed.key, &listed.state))?;
-                    } else {
-                        show::line(&show::row(&listed.key, &listed.state))?;
-                    }
+                if args.json && !found.contains_key(&listed.key) {
+                    show::json(&show::Key::new(&listed.key, &listed.state))?;
                 }
+                found.insert(listed.key, listed.state);
             }
 
             match next {
@@ -160,12 +153,15 @@ pub(crate) async fn list(args: &List, server: &Server) -> Result<u8, Failure> {
         }
     };
 
-    run_query(server, Config::builder().op_timeout(PAGE_TIMEOUT), pages).await
+    let status = run_query(server, Config::builder().op_timeout(PAGE_TIMEOUT), pages).await;
+    // Also after a failure: a server in quarantine shows the keys that it has.
+    let printed = if args.json { Ok(()) } else { show::keys(&found) };
+    status.and_then(|status| printed.map(|()| status))
 }
 
 /// Revokes all leases on a key.
 pub(crate) async fn revoke(args: &Revoke, server: &Server) -> Result<u8, Failure> {
-    let key = leasehold::LockKey::new(&args.key)?;
+    let key = LockKey::new(&args.key)?;
     let revoking = async |locker: Option<&Locker>| {
         let leases = match locker {
             Some(locker) => locker.revoke(&key).await?.leases,

@@ -1,7 +1,10 @@
 //! Formats keys and leaders as tables or as JSON lines.
 
 use std::{
+    array,
+    collections::BTreeMap,
     io::{self, Write as _},
+    iter,
     time::Duration,
 };
 
@@ -9,6 +12,10 @@ use leasehold::{Holder, KeyState, Leader, LeaseInfo, LockKey, Mode, WaiterInfo};
 use serde::Serialize;
 
 use crate::status::Failure;
+use Column::{Left, Right};
+
+/// The text of a table's cell that has no value.
+const NONE: &str = "-";
 
 /// Prints a line. If the reader has closed the pipe, the program ends without an error.
 pub(crate) fn line(line: &str) -> Result<(), Failure> {
@@ -126,47 +133,87 @@ impl<'a> Key<'a> {
     }
 }
 
-/// The table header for [`row`].
-pub(crate) const LIST_HEADER: &str = "   AGE    LEFT  WAITING  HOLDER  KEY";
-
-/// A table row for `list`: the key's oldest lease and its number of waiters.
-pub(crate) fn row(key: &LockKey, state: &KeyState) -> String {
-    let waiting = state.waiters.len();
-    let Some(lease) = state.leases.first() else {
-        return format!("{:>6}  {:>6}  {waiting:>7}  -  {key}", "-", "-");
-    };
-
-    let others = match state.leases.len() - 1 {
-        0 => String::new(),
-        others => format!("+{others}"),
-    };
-    let age = duration(lease.age);
-    let left = duration(lease.remaining);
-    format!("{age:>6}  {left:>6}  {waiting:>7}  {}{others}  {key}", lease.holder)
+/// A column's heading, and the side on which its cells are aligned.
+#[derive(Clone, Copy)]
+enum Column {
+    Left(&'static str),
+    Right(&'static str),
 }
 
-/// The table header for [`rows`].
-pub(crate) const INSPECT_HEADER: &str =
-    "STATE       AGE    LEFT  MODE       TOKEN             HOLDER";
+/// Prints the rows below the headings, or nothing if there is no row. Each column is as wide as its
+/// widest cell.
+fn table<const N: usize>(columns: [Column; N], rows: &[[String; N]]) -> Result<(), Failure> {
+    if rows.is_empty() {
+        return Ok(());
+    }
 
-/// The table rows for `inspect`: one for each holder and waiter.
-pub(crate) fn rows(state: &KeyState) -> impl Iterator<Item = String> {
+    let headings = columns.map(|(Left(heading) | Right(heading))| heading.to_owned());
+    let lines = || iter::once(&headings).chain(rows);
+    let widths: [usize; N] = array::from_fn(|column| {
+        lines().map(|cells| cells[column].chars().count()).max().unwrap_or_default()
+    });
+
+    lines().try_for_each(|cells| {
+        let padded: [String; N] = array::from_fn(|column| {
+            let cell = &cells[column];
+            let width = widths[column];
+            match columns[column] {
+                Left(_) if column == N - 1 => cell.clone(),
+                Left(_) => format!("{cell:<width$}"),
+                Right(_) => format!("{cell:>width$}"),
+            }
+        });
+        line(&padded.join("  "))
+    })
+}
+
+/// Prints the table of `list`: for each key, its oldest lease and its number of waiters.
+pub(crate) fn keys(keys: &BTreeMap<LockKey, KeyState>) -> Result<(), Failure> {
+    let row = |(key, state): (&LockKey, &KeyState)| {
+        let [age, left, holder] = match summary(&state.leases) {
+            Some((lease, holder)) => [duration(lease.age), duration(lease.remaining), holder],
+            None => [NONE; 3].map(str::to_owned),
+        };
+        [age, left, state.waiters.len().to_string(), holder, key.to_string()]
+    };
+
+    let columns = [Right("AGE"), Right("LEFT"), Right("WAITING"), Left("HOLDER"), Left("KEY")];
+    table(columns, &keys.iter().map(row).collect::<Vec<_>>())
+}
+
+/// The lease that stands for a key, and the text for its holder.
+fn summary(leases: &[LeaseInfo]) -> Option<(&LeaseInfo, String)> {
+    let (oldest, others) = leases.split_first()?;
+    let count = if others.is_empty() { String::new() } else { format!("+{}", others.len()) };
+    Some((oldest, format!("{}{count}", oldest.holder)))
+}
+
+/// Prints the table of `inspect`: a row for each holder and waiter.
+pub(crate) fn holders_and_waiters(state: &KeyState) -> Result<(), Failure> {
     let leases = state.leases.iter().map(|lease| {
-        let age = duration(lease.age);
-        let left = duration(lease.remaining);
-        let word = if lease.released { "released" } else { "held" };
-        let mode = share(lease.mode);
-        let token = lease.token.get();
-        format!("{word:<8} {age:>6}  {left:>6}  {mode:<9}  {token:<16}  {}", lease.holder)
+        [
+            if lease.released { "released" } else { "held" }.to_owned(),
+            duration(lease.age),
+            duration(lease.remaining),
+            share(lease.mode),
+            lease.token.get().to_string(),
+            lease.holder.to_string(),
+        ]
     });
-
     let waiters = state.waiters.iter().map(|waiter| {
-        let waited = duration(waiter.waited);
-        let mode = share(waiter.mode);
-        format!("{:<8} {waited:>6}  {:>6}  {mode:<9}  {:<16}  {}", "waits", "-", "-", waiter.holder)
+        [
+            "waits".to_owned(),
+            duration(waiter.waited),
+            NONE.to_owned(),
+            share(waiter.mode),
+            NONE.to_owned(),
+            waiter.holder.to_string(),
+        ]
     });
 
-    leases.chain(waiters)
+    let columns =
+        [Left("STATE"), Right("AGE"), Right("LEFT"), Left("MODE"), Left("TOKEN"), Left("HOLDER")];
+    table(columns, &leases.chain(waiters).collect::<Vec<_>>())
 }
 
 fn share(mode: Mode) -> String {

@@ -85,8 +85,9 @@ pub(crate) struct Inspect {
 
 /// List the keys in use.
 ///
-/// The output is not sorted. On Redis, this requires permission to run SCAN. Exits with status 69
-/// if the server is unavailable, or is in quarantine and may not show all keys.
+/// The table is sorted by key, and the JSON lines are not. On Redis, this requires permission to
+/// run SCAN. Exits with status 69 if the server is unavailable, or is in quarantine and may not
+/// show all keys.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// List only keys with this literal prefix (no wildcards)

@@ -77,6 +77,29 @@ fn list_shows_exactly_the_keys_with_the_prefix() {
 }
 
 #[test]
+fn list_aligns_its_columns() {
+    let env = TestEnv::new();
+    for (key, label, hold) in
+        [("c", "a long label, née x", "29d"), ("a", "x", "5m"), ("b", "y", "2h")]
+    {
+        let output =
+            env.run(&["run", "-w", "5", "--min-hold", hold, "--label", label, key, "true"]);
+        assert_eq!(output.status, 0, "{output:?}");
+    }
+
+    let table = env.run(&["list"]).stdout;
+    let (header, rows) = table.split_once('\n').unwrap();
+    let from = |heading: &str| -> Vec<String> {
+        let column = header.find(heading).unwrap();
+        rows.lines().map(|row| row.chars().skip(column).collect()).collect()
+    };
+    assert_eq!(from("KEY"), ["a", "b", "c"], "{table}");
+    for (row, label) in from("WAITING").iter().zip(["x@", "y@", "a long label"]) {
+        assert!(row.starts_with(&format!("      0  {label}")), "{table}");
+    }
+}
+
+#[test]
 fn list_succeeds_if_stdout_is_a_closed_pipe() {
     let env = TestEnv::new();
     assert_eq!(env.run(&["run", "--min-hold", "20", "k", "true"]).status, 0);
