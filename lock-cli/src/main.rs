@@ -33,13 +33,19 @@ fn main() -> ExitCode {
 }
 
 fn execute(Cli { command, server }: Cli) -> Result<u8, Failure> {
+    let cannot_start = |error| Failure::system("can't start", &error);
+
+    // Before the executor, whose own descriptors could take the low numbers.
+    let descriptor = matches!(command, Command::Run(_)).then(run::Descriptor::open);
+    let descriptor = descriptor.transpose().map_err(cannot_start)?;
+
     // Leases are renewed on the backend's own thread, also while this one starts a command.
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let executor = executor.map_err(|error| Failure::system("can't start", &error))?;
+    let executor = executor.map_err(cannot_start)?;
 
     executor.block_on(async {
         match command {
-            Command::Run(args) => run::run(args, &server).await,
+            Command::Run(args) => run::run(args, descriptor, &server).await,
             Command::Elect(args) if args.listen => admin::leaders(&args, &server).await,
             Command::Elect(args) => run::elect(args, &server).await,
             Command::Inspect(args) => admin::inspect(&args, &server).await,

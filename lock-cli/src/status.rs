@@ -41,9 +41,10 @@ pub(crate) fn of_signal(signal: i32) -> u8 {
     u8::try_from(128_i32.saturating_add(signal)).unwrap_or(u8::MAX)
 }
 
-/// Whether a shell reports this status for a process that a signal has ended.
-pub(crate) const fn is_of_signal(status: u8) -> bool {
-    matches!(status, 129..=159)
+/// Whether a signal has killed the command, or a script reports that SIGKILL or SIGTERM has killed
+/// one of its steps. Other statuses above 128 are ordinary failures, such as 141 under `pipefail`.
+pub(crate) fn is_killed(status: ExitStatus) -> bool {
+    matches!(status.code(), None | Some(137 | 143))
 }
 
 /// Ends this process by `signal`, or returns if it must exit instead.

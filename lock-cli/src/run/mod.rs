@@ -34,6 +34,7 @@ use crate::{
 use late_grant::{Grant, Stopwatch};
 use options::{LockOptions, Remaining};
 use supervisor::{CommandOutcome, POLL_INTERVAL, Supervisor};
+pub(crate) use system::Descriptor;
 #[cfg(unix)]
 pub(crate) use system::run_watchdog;
 use system::{ProcessTree, SIGINT, Signals};
@@ -43,7 +44,11 @@ use waiting::{Acquisition, WaitDeadline};
 const HELPER_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Runs a command while no other host does.
-pub(crate) async fn run(args: Run, server: &Server) -> Result<u8, Failure> {
+pub(crate) async fn run(
+    args: Run,
+    descriptor: Option<Descriptor>,
+    server: &Server,
+) -> Result<u8, Failure> {
     let stopwatch = Stopwatch::start();
     if let Some(why) = args.unsupported_flag_message() {
         return Err(Failure::new(status::USAGE, why));
@@ -59,7 +64,9 @@ pub(crate) async fn run(args: Run, server: &Server) -> Result<u8, Failure> {
     if options.makes_others_skip() {
         starting::check(&args.program)?;
     }
-    hold(&options, &args.program, &settings, &stopwatch).await
+
+    let descriptor = descriptor.filter(|_| options.remaining == Remaining::WaitForSteps);
+    hold(&options, &args.program, descriptor, &settings, &stopwatch).await
 }
 
 /// Runs a command on one host at a time, for as long as any host can run it.
@@ -67,12 +74,13 @@ pub(crate) async fn elect(args: Elect, server: &Server) -> Result<u8, Failure> {
     log::show(Warnings::All);
     let settings = server.config(args.lease.verbose);
     let options = LockOptions::for_elect(&args, settings.as_ref().ok().map(Settings::kind))?;
-    hold(&options, &args.program, &settings?, &Stopwatch::start()).await
+    hold(&options, &args.program, None, &settings?, &Stopwatch::start()).await
 }
 
 async fn hold(
     options: &LockOptions,
     program: &Program,
+    mut descriptor: Option<Descriptor>,
     settings: &Settings,
     stopwatch: &Stopwatch,
 ) -> Result<u8, Failure> {
@@ -124,7 +132,7 @@ async fn hold(
             }
         }
 
-        match run_under_lease(&acquisition, guard, program, &mut signals).await {
+        match run_under_lease(&acquisition, guard, program, descriptor.take(), &mut signals).await {
             Ok(RunOutcome::Lost { line, signalled: false }) if options.reacquire => {
                 print_stderr(line);
             }
@@ -156,6 +164,7 @@ async fn run_under_lease(
     &Acquisition { locker, backend, options, .. }: &Acquisition<'_>,
     guard: Guard,
     program: &Program,
+    descriptor: Option<Descriptor>,
     signals: &mut Signals,
 ) -> Result<RunOutcome, Failure> {
     let runtime = locker.runtime();
@@ -164,9 +173,9 @@ async fn run_under_lease(
     let buffered_warnings = log::buffer();
 
     // This process may have been stopped since the grant.
-    let started = guard
-        .is_valid()
-        .then(|| starting::start(program, &guard, runtime, signals, options.kill_after));
+    let started = guard.is_valid().then(|| {
+        starting::start(program, descriptor, &guard, runtime, signals, options.kill_after)
+    });
     let outcome = match started {
         None => Ok((CommandOutcome::Stopped { loss: Some(Loss::Expired), completely: true }, None)),
         Some(Ok(processes)) => {

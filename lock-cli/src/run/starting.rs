@@ -12,7 +12,7 @@ use leasehold::{
 use super::{
     command,
     options::LockOptions,
-    system::{ProcessTree, Signals, check_program, check_shell_text},
+    system::{Descriptor, ProcessTree, Signals, check_program, check_shell_text},
 };
 use crate::{
     args::Program,
@@ -33,6 +33,7 @@ pub(super) fn check(program: &Program) -> Result<(), Failure> {
 
 pub(super) fn start(
     program: &Program,
+    descriptor: Option<Descriptor>,
     guard: &Guard,
     runtime: &Runtime,
     signals: &Signals,
@@ -41,7 +42,7 @@ pub(super) fn start(
     let command = command::command(program, guard);
     let name = command.as_std().get_program().to_string_lossy().into_owned();
     let left = || guard.valid_until().since(runtime.now());
-    ProcessTree::start(command, signals, kill_after, left)
+    ProcessTree::start(command, descriptor, signals, kill_after, left)
         .map_err(|error| not_started(name, &error))
 }
 

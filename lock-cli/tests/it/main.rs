@@ -10,6 +10,8 @@ mod elect;
 #[cfg(feature = "__slow_tests")]
 mod environment;
 #[cfg(feature = "__slow_tests")]
+mod flock;
+#[cfg(feature = "__slow_tests")]
 mod late_grants;
 #[cfg(feature = "__slow_tests")]
 mod lease_loss;

@@ -10,6 +10,9 @@ use crate::support::{TestEnv, is_running, until};
 const WORKER: &str = "trap 'echo TERM >> seen' TERM; trap '' HUP INT QUIT; echo $$ > worker
     while [ -e work -a ! -e go ]; do sleep 0.05; done; echo rest";
 
+/// Runs its arguments without the descriptors that it has inherited, as Python does.
+const CLOSING: &str = r#"bash -c 'for fd in {3..64}; do exec {fd}>&-; done; exec "$@"' bash"#;
+
 /// Returns a command that starts the worker behind `prefix`, and then continues with `end`.
 fn leave_worker(env: &TestEnv, prefix: &str, end: &str) -> String {
     fs::write(env.file("work"), WORKER).unwrap();
@@ -30,9 +33,12 @@ fn background_step_keeps_the_lock() {
         (&["run"][..], "", "exit 3", 3),
         (&["run"], "timeout 60", "exit 0", 0),
         (&["run"], "", "kill -9 $$", 137),
+        (&["run"], "", "exit 141", 141),
         (&["run", "--wait-for-all"], "setsid", "exit 0", 0),
+        (&["run", "--wait-for-all"], CLOSING, "exit 0", 0),
         (&["run", "-o", "--wait-for-all"], "", "exit 0", 0),
         (&["elect"], "setsid", "exit 0", 0),
+        (&["elect"], CLOSING, "exit 0", 0),
         (&["elect", "--wait-for-all"], "", "exit 1", 1),
     ] {
         let env = TestEnv::new();
@@ -58,7 +64,7 @@ fn step_that_outlives_an_inner_timeout_keeps_the_lock() {
 
 /// Cron would mail the line after every successful run.
 #[test]
-fn run_names_a_background_step_only_if_verbose_or_on_a_terminal() {
+fn run_names_a_short_step_only_if_verbose_or_on_a_terminal() {
     for (terminal, flag) in [(false, "--verbose"), (true, "")] {
         let env = TestEnv::new();
         fs::write(env.file("job"), leave_worker(&env, "", "true")).unwrap();
@@ -74,14 +80,22 @@ fn run_names_a_background_step_only_if_verbose_or_on_a_terminal() {
 
 #[test]
 fn daemon_does_not_keep_the_lock_after_a_normal_exit() {
-    for (flags, prefix) in [(&["run"][..], "setsid"), (&["run", "-o"], "nohup")] {
-        for (end, status) in [("true", 0), ("exit 3", 3)] {
+    for (flags, prefix) in
+        [(&["run"][..], "setsid"), (&["run"], CLOSING), (&["run", "-o"], "nohup")]
+    {
+        for (end, status) in [
+            ("true", 0),
+            ("exit 3", 3),
+            ("exit 130", 130),
+            ("bash -o pipefail -c 'yes | head -1'; exit", 141),
+            ("ulimit -c 0; sh -c 'kill -SEGV $$'; exit", 139),
+        ] {
             let env = TestEnv::new();
             let job = leave_worker(&env, prefix, end);
 
             let output = env.run(&[flags, &["k", "-c", &job]].concat());
             assert_eq!(output.status, status, "{output:?}");
-            assert_eq!(output.stderr.contains("without the lock"), prefix == "setsid");
+            assert_eq!(output.stderr.contains("without the lock"), prefix != "nohup");
             assert!(is_running(&env.wait_for_line("worker")));
             assert_eq!(env.holders_and_waiters("k"), (0, 0));
         }
@@ -91,9 +105,11 @@ fn daemon_does_not_keep_the_lock_after_a_normal_exit() {
 /// The job's own work can be in another session, as it is behind `su -c`.
 #[test]
 fn all_processes_keep_the_lock_after_a_signal() {
-    for (flags, prefix) in [(&["run"][..], "setsid"), (&["run", "-o"], "")] {
+    for (flags, prefix) in [(&["run"][..], "setsid"), (&["run"], CLOSING), (&["run", "-o"], "")] {
         for (end, status) in [
             ("kill -9 $$", 137),
+            ("kill -USR1 $$", 138),
+            ("sh -c 'kill $$'; exit", 143),
             ("sh -c 'kill -9 $$'; exit", 137),
             ("kill -HUP $PPID; wait", 129),
             ("trap 'exit 0' INT; kill -INT $PPID; wait", 0),
@@ -124,6 +140,19 @@ fn forwarded_sigterm_keeps_the_lock_during_the_cleanup() {
         assert_eq!((output.status, &*output.stdout), (143, "rest\n"), "{flags:?}");
         assert_eq!(env.read("seen"), "TERM\n");
     }
+}
+
+#[test]
+fn sigterm_during_the_wait_for_a_step_keeps_the_lock_for_a_cleanup() {
+    let env = TestEnv::new();
+    let job = leave_worker(&env, CLOSING, "sleep 60 &");
+    let cli = env.spawn(&["run", "--verbose", "k", "-c", &job]);
+    until("the step is reported", || cli.stderr().contains("`k` stays locked"));
+
+    cli.signal("TERM");
+    env.wait_for_line("seen");
+    assert_worker_keeps_key(&env);
+    assert_eq!(cli.wait().stdout, "rest\n");
 }
 
 #[test]

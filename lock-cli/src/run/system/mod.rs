@@ -6,9 +6,11 @@ mod unix;
 mod windows;
 
 #[cfg(unix)]
-pub(crate) use unix::run_watchdog;
+pub(crate) use unix::{Descriptor, run_watchdog};
 #[cfg(unix)]
 pub(super) use unix::{ProcessTree, ReceivedSignal, Signals, check_program, check_shell_text};
+#[cfg(windows)]
+pub(crate) use windows::Descriptor;
 #[cfg(windows)]
 pub(super) use windows::{ProcessTree, ReceivedSignal, Signals, check_program, check_shell_text};
 

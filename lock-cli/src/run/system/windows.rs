@@ -26,6 +26,15 @@ pub(in crate::run) const fn check_shell_text(
     Ok(())
 }
 
+/// Stands for the descriptor that a command inherits on Unix.
+pub(crate) struct Descriptor;
+
+impl Descriptor {
+    pub(crate) const fn open() -> io::Result<Self> {
+        Ok(Self)
+    }
+}
+
 /// The keys that end programs.
 pub(in crate::run) struct Signals {
     ctrl_c: CtrlC,
@@ -91,6 +100,7 @@ impl ProcessTree {
     /// Starts the command.
     pub(in crate::run) fn start(
         command: Command,
+        _descriptor: Option<Descriptor>,
         _signals: &Signals,
         _kill_after: Duration,
         _left: impl FnOnce() -> Duration,
@@ -155,7 +165,7 @@ impl ProcessTree {
     }
 
     /// The same, since no process can leave the job object.
-    pub(in crate::run) fn still_running_except_daemons(&mut self) -> Vec<String> {
+    pub(in crate::run) fn running_steps(&mut self) -> Vec<String> {
         self.still_running()
     }
 

@@ -1,6 +1,6 @@
 //! The processes of this machine, as Linux shows them in `/proc`.
 
-use std::{borrow::Borrow, collections::HashSet, fmt, fs};
+use std::{borrow::Borrow, collections::HashSet, fmt, fs, path::PathBuf};
 
 use rustix::process::{Pid, getpid};
 
@@ -50,6 +50,15 @@ impl Process {
     /// Its command line, beginning with the name under which it was started.
     pub(super) fn arguments(&self) -> Vec<String> {
         self.entries("cmdline")
+    }
+
+    /// What its descriptors refer to. `None` if Linux does not show them, as for a process of
+    /// another user, or one whose first thread has ended.
+    pub(super) fn open_files(&self) -> Option<Vec<PathBuf>> {
+        let descriptors = fs::read_dir(format!("/proc/{}/fd", self.pid.as_raw_nonzero())).ok()?;
+        let files: Vec<_> =
+            descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok()).collect();
+        (!files.is_empty()).then_some(files)
     }
 
     fn entries(&self, file: &str) -> Vec<String> {
