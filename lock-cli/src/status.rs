@@ -101,6 +101,11 @@ impl Failure {
         Self { status, line: Some(line.into()), signal: None }
     }
 
+    /// The same failure with a changed line.
+    pub(crate) fn map_line(self, change: impl FnOnce(String) -> String) -> Self {
+        Self { line: self.line.map(change), ..self }
+    }
+
     /// A failure that prints nothing.
     pub(crate) const fn silent(status: u8) -> Self {
         Self { status, line: None, signal: None }

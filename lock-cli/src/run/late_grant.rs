@@ -41,7 +41,7 @@ impl Stopwatch {
         Self { started: runtime.now(), runtime }
     }
 
-    fn elapsed(&self) -> Duration {
+    pub(super) fn elapsed(&self) -> Duration {
         self.runtime.now().since(self.started)
     }
 }

@@ -103,15 +103,19 @@ async fn hold(
     };
     let options = &options.after_connecting(outage_timeout.remaining())?;
     let locker = backend.locker(options.config.clone());
-    let acquisition =
-        Acquisition { locker: &locker, backend: &backend, options, wait_deadline: &wait_deadline };
+    let acquisition = Acquisition {
+        locker: &locker,
+        backend: &backend,
+        options,
+        wait_deadline: &wait_deadline,
+        stopwatch,
+    };
 
     let outcome = loop {
         let acquired = tokio::select! {
             biased;
             signal = signals.next() => break Err(Failure::signalled(signal)),
             acquired = acquisition.acquire(&mut outage_timeout) => acquired,
-            timed_out = wait_deadline.passed() => break Err(timed_out),
         };
         let guard = match acquired {
             Ok(guard) => guard,

@@ -57,7 +57,8 @@ fn not_started(name: impl Display, error: &io::Error) -> Failure {
 /// Frees the key of a command that has not started, without its minimum hold.
 pub(super) async fn release_without_hold(guard: Guard, backend: &Backend, options: &LockOptions) {
     if let Err(error) = hand_over_and_release(&guard, &*backend.shared(), options).await {
-        print_stderr(format_args!("`{}` may stay taken for --min-hold: {error}", options.key));
+        let line = format!("`{}` may stay taken for --min-hold: {error}", options.key);
+        print_stderr(options.with_hold_advice(line));
     }
 }
 

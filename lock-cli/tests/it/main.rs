@@ -35,6 +35,8 @@ mod single_signal;
 mod slow_responses;
 mod spawn_failures;
 mod startup_errors;
+#[cfg(feature = "__slow_tests")]
+mod stuck_jobs;
 mod support;
 #[cfg(feature = "__slow_tests")]
 mod terminal;

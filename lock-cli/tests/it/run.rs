@@ -62,6 +62,16 @@ fn command_gets_key_and_token_but_id_only_with_pass_lease_id() {
 }
 
 #[test]
+fn nonblock_has_every_spelling_of_flock() {
+    let env = TestEnv::new();
+    assert_eq!(env.run(&["run", "--min-hold", "5m", "k", "true"]).status, 0);
+
+    for flag in ["-n", "--nb", "--nonblock", "--nonblocking"] {
+        assert_eq!(env.run(&["run", flag, "k", "true"]).status, 75, "{flag}");
+    }
+}
+
+#[test]
 fn min_hold_makes_a_late_host_skip_the_job() {
     let env = TestEnv::new();
     let job = ["run", "--min-hold", "5s", "k", "--", "sh", "-c", "echo ran >> runs"];

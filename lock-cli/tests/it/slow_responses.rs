@@ -92,16 +92,28 @@ fn stalled_postgres_commits_skip_no_job() {
 /// Starts a proxy and returns its URL. The proxy calls `fault` just before it forwards the first
 /// request for the key `report`, since an earlier fault would affect connecting.
 fn proxy_with_fault(port: u16, fault: impl Fn() + Send + Sync + 'static) -> io::Result<String> {
+    let first_request = Once::new();
+    proxy(port, move |bytes| {
+        if bytes.contains("{report}") {
+            first_request.call_once(&fault);
+        }
+        true
+    })
+}
+
+/// Starts a proxy and returns its URL. It discards the requests and responses that don't pass.
+pub(crate) fn proxy(
+    port: u16,
+    passes: impl Fn(&str) -> bool + Send + Sync + 'static,
+) -> io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let url = format!("redis://{}", listener.local_addr()?);
-    let first_request = Once::new();
     let pump = Arc::new(move |mut from: &TcpStream, mut to: &TcpStream| {
         let mut bytes = vec![0; 1 << 16];
         while let Ok(length @ 1..) = from.read(&mut bytes) {
-            if String::from_utf8_lossy(&bytes[..length]).contains("{report}") {
-                first_request.call_once(&fault);
+            if passes(&String::from_utf8_lossy(&bytes[..length])) {
+                to.write_all(&bytes[..length])?;
             }
-            to.write_all(&bytes[..length])?;
         }
         to.shutdown(Shutdown::Both)
     });
