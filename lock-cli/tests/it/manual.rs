@@ -315,11 +315,17 @@ fn systemd_unit_keeps_exactly_one_leader() {
     });
 }
 
+/// Installs `backup.sh`, which begins with the manual's line and continues with `rest`.
+fn fleet_with_self_locking_script(rest: &str) -> Fleet<'static> {
+    let line = manual_lines("[ \"${BACKUP_LOCKED")[0];
+    let fleet = Fleet::new(None);
+    fleet.install("backup.sh", &format!("[ \"${{BACKUP_LOCKED{line}\n{rest}"));
+    fleet
+}
+
 #[test]
 fn self_locking_script_runs_once_whatever_its_path() {
-    let rest = manual_lines("[ \"${LEASEHOLD_KEY")[0];
-    let fleet = Fleet::new(None);
-    fleet.install("backup.sh", &format!("[ \"${{LEASEHOLD_KEY{rest}\n{REPORT}"));
+    let fleet = fleet_with_self_locking_script(REPORT);
 
     let first = fleet.start_busy("./backup.sh");
     assert_eq!(fleet.status("$PWD/backup.sh"), 75);
@@ -327,4 +333,26 @@ fn self_locking_script_runs_once_whatever_its_path() {
     fs::remove_file(fleet.env.file("busy")).unwrap();
     assert_eq!(first.status(), 0);
     assert_eq!((fleet.status("$PWD/backup.sh"), fleet.count("runs")), (0, 2));
+}
+
+#[test]
+fn self_locking_script_takes_the_lock_if_its_own_daemon_starts_it() {
+    let daemon = "while [ -e daemon -a ! -e busy ]; do sleep 0.1; done
+        ./backup.sh; echo $? > status";
+    let fleet = fleet_with_self_locking_script("[ -z \"$1\" ] || setsid -f \"$1\"; echo >> runs");
+    fleet.install("daemon", daemon);
+    // The daemon uses this host's link too.
+    let Host { process, link: _link } = fleet.start("./backup.sh ./daemon");
+    assert_eq!(process.wait().status, 0);
+
+    let _holder = fleet.start("exec leasehold run backup -c 'echo > busy; exec sleep 60'");
+    assert_eq!((&*fleet.env.wait_for_line("status"), fleet.count("runs")), ("75", 1));
+}
+
+#[test]
+fn self_locking_script_is_rejected_inside_a_run_of_its_key() {
+    let fleet = fleet_with_self_locking_script(REPORT);
+
+    let output = fleet.start("leasehold run -n backup ./backup.sh").wait();
+    assert!(output.status == 64 && output.stderr.contains("wait for itself"), "{output:?}");
 }
