@@ -104,17 +104,21 @@ fn slow_host_of_the_same_period_does_not_name_the_holder() {
     assert_eq!((output.status, &*output.stderr), (75, ""));
 }
 
-/// The request reaches the server, and neither its response nor any later request gets through.
+/// The server grants the key. The connection then fails before the response, or before the mark.
 #[test]
 fn error_after_a_lost_grant_says_how_to_let_the_job_run() {
-    for flags in [["--server-wait", "1"], ["-w", "1"]] {
+    for (flags, last_request) in [
+        (["--server-wait", "1"], "{report}"),
+        (["-w", "1"], "{report}"),
+        (["--ttl", "3"], "job-hold"),
+    ] {
         let env = TestEnv::new();
         let job = |key| ["run", "--min-hold", "2h", flags[0], flags[1], key, "echo", "ran"];
         // This loads the scripts, without which the server would reject the request.
         assert_eq!(env.run(&job("first")).status, 0);
 
         let job = job("report");
-        let url = proxy_losing_the_grant(&env);
+        let url = proxy_failing_after(&env, last_request);
         let output = env.run(&[&["--url", &url][..], &job].concat());
         assert_eq!((output.status, &*output.stdout), (69, ""), "{output:?}");
         assert_eq!(env.run(&job).status, 75);
@@ -134,7 +138,7 @@ fn error_advises_no_revoke_if_no_hold_can_remain() {
     let env = TestEnv::new();
 
     for flags in [&["-n"][..], &["--min-hold", "2h", "-s"]] {
-        let url = proxy_losing_the_grant(&env);
+        let url = proxy_failing_after(&env, "{report}");
         let output = env.run(&[&["--url", &url, "run"], flags, &["report", "true"]].concat());
         assert!(output.status == 69 && !output.stderr.contains("revoke"), "{output:?}");
     }
@@ -144,10 +148,10 @@ fn error_advises_no_revoke_if_no_hold_can_remain() {
     assert!(output.status == 69 && !output.stderr.contains("revoke"), "{output:?}");
 }
 
-/// Returns the URL of a proxy that forwards nothing after the first request for the key `report`,
+/// Returns the URL of a proxy that forwards nothing after the first request that contains `text`,
 /// not even the response to it.
-fn proxy_losing_the_grant(env: &TestEnv) -> String {
+fn proxy_failing_after(env: &TestEnv, text: &'static str) -> String {
     let is_cut = AtomicBool::new(false);
-    let passes = move |bytes: &str| !is_cut.fetch_or(bytes.contains("{report}"), SeqCst);
+    let passes = move |bytes: &str| !is_cut.fetch_or(bytes.contains(text), SeqCst);
     proxy(env.server.listen(), passes).unwrap()
 }
