@@ -30,11 +30,9 @@ elseif record.used > 0 then
 end
 
 if #reply > 1 then
-  -- Unlike a grant, a revocation does not depend on who receives it, so it may be replicated. A
-  -- process of 0.1.10 remembers the first message until the second, which has no key, arrives.
+  -- Unlike a grant, a revocation does not depend on who receives it, so it may be replicated.
   for i = 2, #reply do
     redis.pcall('PUBLISH', ARGV[3] .. ':keys', 'revoked ' .. reply[i] .. ' ' .. record.key)
-    redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. reply[i])
     tombstones[i - 1] = 'revoked ' .. reply[i]
   end
 
