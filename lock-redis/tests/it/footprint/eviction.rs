@@ -1,5 +1,7 @@
 //! Tests locks on a server that is also a cache, and so has an eviction policy.
 
+use std::{collections::BTreeSet, time::Duration};
+
 use leasehold::{
     ErrorKind, Extension, LockBackend, Locker,
     backend::{AcquireRequest, TryAcquire},
@@ -119,6 +121,36 @@ async fn assert_sweeps(url: String, servers: &[&RedisServer]) {
     eventually("only the live lease is left", async || left() == ["lh:{live}"]).await;
 }
 
+/// Each process takes one lock and exits, long before its first periodic sweep.
+#[tokio::test(flavor = "multi_thread")]
+async fn short_lived_processes_sweep_each_others_records() {
+    let server = start_with_policy("volatile-lru");
+    let hold = Duration::from_millis(50);
+    let run_job = async |name: &str, hold| {
+        let locker = Locker::new(config(server.url()).connect().await.unwrap());
+        locker.lock(name).min_hold(hold).await.unwrap().finish().await.unwrap();
+        assert!(locker.shutdown(Duration::from_secs(10)).await.is_clean());
+    };
+    run_job("first", Duration::from_secs(600)).await;
+
+    let scans = server.calls("scan");
+    for number in 0..10 {
+        run_job(&format!("event:{number}"), hold).await;
+    }
+    runtime().sleep(hold).await;
+    run_job("last", Duration::from_secs(600)).await;
+
+    let pinned = || {
+        let names = per_lock_names(&server).into_iter();
+        names.filter(|name| pttl(&server, name) == -1).collect::<BTreeSet<_>>()
+    };
+    eventually("only the live holds lack a TTL", async || {
+        pinned().iter().eq(["lh:{first}", "lh:{last}"])
+    })
+    .await;
+    assert!(server.calls("scan") - scans <= 2 * 11);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_a_crashed_holder_are_swept() {
     let server = start_with_policy("volatile-lru");
@@ -163,7 +195,7 @@ async fn nothing_is_granted_while_the_policy_is_allkeys() {
 
     server.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-random"]);
     // Clients cache the server's settings for this long.
-    runtime().sleep(std::time::Duration::from_secs(1)).await;
+    runtime().sleep(Duration::from_secs(1)).await;
     flood(&server);
 
     for other in &others {
