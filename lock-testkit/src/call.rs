@@ -208,8 +208,8 @@ macro_rules! backend_by_call {
                     self.inner.downgrader().map(|_| self as &dyn DowngradeBackend)
                 }
 
-                async fn sign_off(&self) {
-                    self.inner.sign_off().await;
+                async fn sign_off(&self) -> Result<()> {
+                    self.inner.sign_off().await
                 }
 
                 fn voter(&self) -> Option<&dyn VotingBackend> {

@@ -79,8 +79,8 @@ macro_rules! forward {
                 (**self).first_connection()
             }
 
-            async fn sign_off(&self) {
-                (**self).sign_off().await;
+            async fn sign_off(&self) -> Result<()> {
+                (**self).sign_off().await
             }
 
             fn voter(&self) -> Option<&dyn VotingBackend> {

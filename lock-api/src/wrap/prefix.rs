@@ -138,8 +138,8 @@ impl<B: LockBackend> LockBackend for Prefix<B> {
         self.inner.first_connection()
     }
 
-    async fn sign_off(&self) {
-        self.inner.sign_off().await;
+    async fn sign_off(&self) -> Result<()> {
+        self.inner.sign_off().await
     }
 
     fn voter(&self) -> Option<&dyn VotingBackend> {

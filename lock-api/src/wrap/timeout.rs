@@ -124,12 +124,8 @@ impl<B: LockBackend> LockBackend for Timeout<B> {
         self.inner.first_connection()
     }
 
-    async fn sign_off(&self) {
-        let signing = async {
-            self.inner.sign_off().await;
-            Ok(())
-        };
-        let _late = self.bound("release", self.now(), signing).await;
+    async fn sign_off(&self) -> Result<()> {
+        self.bound("sign_off", self.now(), self.inner.sign_off()).await
     }
 
     fn voter(&self) -> Option<&dyn VotingBackend> {

@@ -169,7 +169,9 @@ impl LockBackend for MemoryBackend {
     }
 
     /// Does nothing: this backend keeps no list of possible holders.
-    async fn sign_off(&self) {}
+    async fn sign_off(&self) -> Result<()> {
+        Ok(())
+    }
 
     fn voter(&self) -> Option<&dyn VotingBackend> {
         Some(self)

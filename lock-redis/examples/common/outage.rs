@@ -98,7 +98,9 @@ impl LockBackend for Outage {
         self.inner.first_connection()
     }
 
-    async fn sign_off(&self) {}
+    async fn sign_off(&self) -> Result<()> {
+        Ok(())
+    }
 
     fn voter(&self) -> Option<&dyn VotingBackend> {
         None

@@ -149,11 +149,10 @@ impl LockBackend for RedisBackend {
     }
 
     /// Removes this process from each server's registry.
-    async fn sign_off(&self) {
-        if let Some(signing_off) =
-            self.startup.connected().and_then(|queue| ops::sign_off(&queue.core))
-        {
-            self.runtime().run(signing_off).await;
+    async fn sign_off(&self) -> Result<()> {
+        match self.startup.connected().and_then(|queue| ops::sign_off(&queue.core)) {
+            Some(signing_off) => self.runtime().run(signing_off).await,
+            None => Ok(()),
         }
     }
 

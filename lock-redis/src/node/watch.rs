@@ -46,7 +46,7 @@ const MAJORITY_INTERVAL: Duration = EPOCH_CHECK_INTERVAL;
 const FAILURE_TOLERANCE: RangeInclusive<Duration> =
     Duration::from_secs(2)..=Duration::from_secs(60);
 
-/// How long deregistration is retried.
+/// For how long into an outage one sign-off is retried. A shutdown then begins another.
 const SIGN_OFF_TIMEOUT: Duration = Duration::from_millis(1_500);
 const SIGN_OFF_RETRY_DELAY: Duration = Duration::from_millis(50);
 

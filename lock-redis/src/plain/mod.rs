@@ -231,8 +231,8 @@ impl LockBackend for PlainRedis {
         self.redis.first_connection()
     }
 
-    async fn sign_off(&self) {
-        self.redis.sign_off().await;
+    async fn sign_off(&self) -> Result<()> {
+        self.redis.sign_off().await
     }
 
     fn voter(&self) -> Option<&dyn VotingBackend> {

@@ -207,7 +207,7 @@ async fn a_quorum_on_plain_keys_respects_other_libraries() {
 async fn is_free(server: &RedisServer, name: &str) -> bool {
     let backend = defaults(server.url()).connect().await.unwrap();
     let is_locked = backend.inspect(&key(name)).await.unwrap().is_locked();
-    backend.sign_off().await;
+    backend.sign_off().await.unwrap();
     !is_locked
 }
 
@@ -313,4 +313,21 @@ async fn releases_leak_no_tasks_while_a_server_is_down() {
     // A task that kept retrying its release would live for the TTL of 30 s.
     let metrics = tokio::runtime::Handle::current().metrics();
     eventually("the tasks have ended", async || metrics.num_alive_tasks() < 50).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shutdown_needs_a_sign_off_from_only_a_majority() {
+    for (stopped, is_clean) in [(1, true), (2, false)] {
+        let mut servers = [(); 3].map(|()| RedisServer::start());
+        let connecting = servers.iter().map(|server| defaults(server.url()).connect());
+        let nodes = futures::future::try_join_all(connecting).await.unwrap();
+        let locker = Locker::new(QuorumBackend::new(nodes).unwrap());
+        for _ in 0..3 {
+            locker.acquire("k").await.unwrap().finish().await.unwrap();
+        }
+
+        servers[..stopped].iter_mut().for_each(RedisServer::kill);
+        let report = locker.shutdown(Duration::from_secs(2)).await;
+        assert_eq!(report.sign_off_error.is_none(), is_clean, "{report:?}");
+    }
 }

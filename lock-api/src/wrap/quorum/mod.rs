@@ -26,6 +26,7 @@ use self::{
     fan_out::FanOut,
     leases::{Leases, State, given_up},
     node::Node,
+    tally::Tally,
 };
 use crate::{
     Backoff, Capabilities, Effect, Error, Extension, HealthReport, KeyState, KeySummary, LeaseId,
@@ -307,15 +308,18 @@ impl LockBackend for QuorumBackend {
         self.0.first_connection()
     }
 
-    async fn sign_off(&self) {
+    /// A majority is enough, since locks don't pause while the other nodes wait for this process.
+    async fn sign_off(&self) -> Result<()> {
         let quorum = &self.0;
-        let mut leaving = quorum.broadcast(|node| async move {
-            node.server.sign_off().await;
-            Ok(())
-        });
-
+        let mut calls = quorum.broadcast(|node| async move { node.server.sign_off().await });
+        let mut tally = Tally::<(), ()>::default();
         let deadline = quorum.runtime.now() + MAX_NODE_TIMEOUT;
-        while !leaving.responses(&quorum.runtime, deadline).await.is_empty() {}
+        while quorum.count_next(&mut tally, &mut calls, deadline, Ok).await {}
+
+        if tally.yes.len() < quorum.needed {
+            return Err(quorum.no_quorum(tally, Effect::Unknown));
+        }
+        Ok(())
     }
 
     fn voter(&self) -> Option<&dyn VotingBackend> {

@@ -154,8 +154,9 @@ impl Worker {
             self.sleep_until(millis(incident.from + 5)).await;
             drop(guard);
             let timeout = millis(incident.until - incident.from - 2_000);
-            if locker.shutdown(timeout).await.unconfirmed > 0 {
-                self.node.fail(format!("a shutdown has given a release up: {incident:?}"));
+            let report = locker.shutdown(timeout).await;
+            if report.unconfirmed > 0 || report.sign_off_error.is_some() {
+                self.node.fail(format!("a shutdown has given up: {report:?}, {incident:?}"));
             }
         }
     }

@@ -138,7 +138,7 @@ async fn address_is_resolved_again_after_the_old_server_stops() {
 }
 
 #[tokio::test]
-async fn shutdown_without_leases_does_not_wait_for_an_unreachable_server() {
+async fn shutdown_reports_a_sign_off_that_outlasts_its_timeout() {
     for paused in [false, true] {
         let mut server = RedisServer::start();
         let url = server.url();
@@ -160,12 +160,33 @@ async fn shutdown_without_leases_does_not_wait_for_an_unreachable_server() {
         }
 
         let started = locker.runtime().now();
-        let report = locker.shutdown(Duration::from_secs(10)).await;
+        let report = locker.shutdown(Duration::from_secs(2)).await;
         let took = locker.runtime().now().since(started);
-        assert!(took < Duration::from_secs(5), "{took:?}");
-        assert!(report.taken_away.is_empty());
+        assert!((2..5).contains(&took.as_secs()), "{took:?}");
+        assert!(report.taken_away.is_empty() && !report.is_clean());
         assert_eq!(candidate.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
+
+        let cause = report.sign_off_error.unwrap();
+        assert!(cause.contains(if paused { "no answer" } else { "connect" }), "{cause}");
     }
+}
+
+#[tokio::test]
+async fn shutdown_of_an_unregistered_process_does_not_wait_for_the_server() {
+    let mut server = RedisServer::start();
+    let locker = Locker::new(RedisBackend::connect(server.url()).await.unwrap());
+    locker.acquire("k").await.unwrap().finish().await.unwrap();
+    eventually("the idle process leaves the registry", async || {
+        server.command(&["EXISTS", "lh:here"]).int() == 0
+    })
+    .await;
+    // This response follows that of the heartbeat.
+    assert!(!locker.is_locked("k").await.unwrap());
+    server.kill();
+
+    let started = locker.runtime().now();
+    assert!(locker.shutdown(Duration::from_secs(10)).await.is_clean());
+    assert!(locker.runtime().now().since(started) < Duration::from_secs(5));
 }
 
 /// The kernel closes a connection to a lost host only after the response timeout. That delay must

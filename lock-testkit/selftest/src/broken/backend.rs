@@ -260,7 +260,7 @@ backend_by_call! {
             Some(self)
         }
 
-        async fn sign_off(&self) {}
+        async fn sign_off(&self) -> Result<()> { Ok(()) }
 
         fn voter(&self) -> Option<&dyn VotingBackend> {
             None

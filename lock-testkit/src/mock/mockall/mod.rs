@@ -237,7 +237,9 @@ impl LockBackend for MockLockBackend {
         None
     }
 
-    async fn sign_off(&self) {}
+    async fn sign_off(&self) -> Result<()> {
+        Ok(())
+    }
 
     fn voter(&self) -> Option<&dyn VotingBackend> {
         None

@@ -96,7 +96,7 @@ pub(crate) async fn g4_a_client_that_signs_off_touches_nobody(trial: &Trial) {
     let waiting = trial.spawn_acquire(&request);
     trial.settle_briefly().await;
 
-    leaving.sign_off().await;
+    expect_ok(leaving.sign_off().await);
     trial.assert_taken(&holder.key).await;
     assert_eq!(trial.release(&holder).await, Release::Released);
     trial.expect_wait_granted(waiting, &request).await;
@@ -149,7 +149,7 @@ pub(crate) async fn g1_what_a_client_was_promised_outlasts_its_sign_off(trial: &
         expect_ok(leaving.release(delayed.key(), delayed.id()).await);
     }
 
-    leaving.sign_off().await;
+    expect_ok(leaving.sign_off().await);
     trial.settle_briefly().await;
 
     let after = trial.assert_free(released.key()).await;

@@ -140,10 +140,11 @@ backend_by_call! {
             self.clients[0].downgrader().map(|_| self as &dyn DowngradeBackend)
         }
 
-        async fn sign_off(&self) {
+        async fn sign_off(&self) -> Result<()> {
             for client in &self.clients {
-                client.sign_off().await;
+                client.sign_off().await?;
             }
+            Ok(())
         }
 
         fn voter(&self) -> Option<&dyn VotingBackend> {

@@ -138,8 +138,8 @@ async fn shutdown_during_a_restart_deregisters_the_process() {
 
     server.command(&["SAVE"]);
     server.kill();
-    let shutdown = tokio::spawn(async move { leaving.shutdown(SECOND * 5).await });
-    runtime().sleep(SECOND * 7 / 10).await;
+    let shutdown = tokio::spawn(async move { leaving.shutdown(SECOND * 25).await });
+    runtime().sleep(SECOND * 4).await;
 
     server.start_again();
     assert!(shutdown.await.unwrap().is_clean());

@@ -134,7 +134,7 @@ backend_by_call! {
             self.capabilities.has(Capability::Downgrade).then_some(self as &dyn DowngradeBackend)
         }
 
-        async fn sign_off(&self) {}
+        async fn sign_off(&self) -> Result<()> { Ok(()) }
 
         fn voter(&self) -> Option<&dyn VotingBackend> {
             self.has_voter.then_some(self as &dyn VotingBackend)

@@ -72,8 +72,7 @@ async fn use_each_server(backend: &dyn LockBackend) -> Result<()> {
     };
     try_join_all(KEYS.map(acquire_and_release)).await?;
 
-    backend.sign_off().await;
-    Ok(())
+    backend.sign_off().await
 }
 
 impl Sim {
