@@ -1,5 +1,5 @@
-//! Lets backends that are never dropped, such as one in a `static`, sign off when the process
-//! exits.
+//! Ends claims when the process exits, and lets backends that are never dropped, such as one in a
+//! `static`, sign off.
 //!
 //! Safe Rust has no `atexit`. The hooks therefore run when the main thread ends, or when the last
 //! thread that has used a background runtime does, since the main thread may not be one of those.
@@ -27,6 +27,12 @@ pub trait ExitHook: Send + Sync {
     /// This is called from the destructor of a thread-local. The process can go on afterwards, so
     /// it may be called again.
     fn before_exit(&self, in_progress: Box<dyn Send>);
+
+    /// Whether the work would do harm if the process went on, so that only the end of the main
+    /// thread may start it.
+    fn needs_main_thread(&self) -> bool {
+        false
+    }
 }
 
 /// Runs `hook` before the process exits, unless it was dropped by then, or the runtime has no
@@ -60,7 +66,12 @@ impl UserThread {
         }
 
         // After a fork, the mutex may belong to a thread that does not exist in this process.
-        let hooks = HOOKS.try_lock().map(|hooks| hooks.iter().filter_map(Weak::upgrade).collect());
-        hooks.unwrap_or_default()
+        let Ok(hooks) = HOOKS.try_lock() else { return Vec::new() };
+        // The latest hook runs first, so a locker ends its claims before its backend signs off.
+        let mut live: Vec<_> = hooks.iter().rev().filter_map(Weak::upgrade).collect();
+        drop(hooks);
+
+        live.retain(|hook| self.is_main || !hook.needs_main_thread());
+        live
     }
 }

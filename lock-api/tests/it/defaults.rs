@@ -242,17 +242,58 @@ async fn claim_on_a_temporary_continues_after_its_local_validity() {
 }
 
 #[tokio::test]
-async fn claim_on_a_temporary_can_resign_after_a_shutdown() {
+async fn claim_on_a_temporary_ends_with_a_shutdown() {
     let (locker, other, clock) = two_lockers();
     assert!(locker.election("k").claim().await.unwrap());
     clock.advance(secs(10)).await;
     assert!(locker.shutdown(secs(1)).await.is_clean());
 
     assert_eq!(locker.election("k").claim().await.unwrap_err().kind(), ErrorKind::Closed);
-    assert_eq!(other.election("k").leader().await.unwrap().unwrap().remaining, secs(20));
-
-    assert!(locker.election("k").resign_ownership().await.unwrap());
+    assert!(!locker.election("k").resign_ownership().await.unwrap());
     assert_free(&other, "k").await;
+}
+
+#[tokio::test]
+async fn claim_ends_with_a_shutdown_once_the_guards_are_gone() {
+    let (locker, other, clock) = two_lockers();
+    let election = locker.election("k");
+    assert!(election.claim().await.unwrap());
+    let guard = locker.acquire("work").await.unwrap();
+
+    let closing = locker.clone();
+    let shutdown = spawn(async move { closing.shutdown(secs(60)).await });
+    clock.advance(secs(40)).await;
+    assert!(election.is_owner() && !other.election("k").claim().await.unwrap());
+
+    drop(guard);
+    assert!(shutdown.await.unwrap().is_clean());
+    assert!(!election.is_owner() && other.election("k").claim().await.unwrap());
+}
+
+#[tokio::test]
+async fn claim_ends_with_its_election_and_its_locker() {
+    let (locker, other, clock) = two_lockers();
+    let election = locker.election("k");
+    assert!(election.claim().await.unwrap());
+    clock.advance(secs(5)).await;
+
+    drop(election);
+    clock.settle().await;
+    assert!(!other.election("k").claim().await.unwrap());
+
+    drop(locker);
+    clock.settle().await;
+    assert!(other.election("k").claim().await.unwrap());
+}
+
+#[tokio::test]
+async fn claim_on_a_temporary_outlasts_a_temporary_locker() {
+    let (locker, other, clock) = two_lockers();
+    assert!(locker.election("k").claim().await.unwrap());
+
+    drop(locker);
+    clock.advance(secs(29)).await;
+    assert!(!other.election("k").claim().await.unwrap());
 }
 
 #[tokio::test]

@@ -1,21 +1,25 @@
 //! Leadership without a guard: the election stores the lease, and each process checks whether it is
 //! the owner before it acts.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use tokio::{sync, task::unconstrained};
 
 use super::{Election, Leadership};
 use crate::{
-    FencingToken, Holder, Lease, Release, Result, locker::ParkedName, mutex::Mutex, observe,
+    FencingToken, Holder, Lease, Release, Result, Timestamp,
+    locker::{ClaimName, ClaimSlot},
+    mutex::Mutex,
 };
 
 /// The ownership that an [`Election`] and its clones hold, if they do.
 #[derive(Default)]
 pub(super) struct Owner {
     /// Locked while the ownership changes, so that two clones that claim it at once don't refuse
-    /// each other.
-    changing: sync::Mutex<()>,
-    leadership: Mutex<Option<Leadership>>,
+    /// each other. It holds when the election last became the owner.
+    changing: sync::Mutex<Option<Timestamp>>,
+    leadership: Arc<ClaimSlot>,
     /// The label of the candidate, unless it is that of the locker.
     pub(super) label: Option<String>,
     /// The lease of the latest term of `run` or `lead`, which may be over.
@@ -27,20 +31,21 @@ impl Election {
     /// owner.
     ///
     /// Ownership is leadership that is stored in the election instead of in a guard. It is renewed
-    /// in the background until you call [`resign_ownership`](Self::resign_ownership). Claiming
-    /// again as the owner returns `true`. Unlike [`run`](Self::run), this does not cancel your work
-    /// when the lease is lost.
+    /// in the background, and claiming again as the owner returns `true`. Unlike
+    /// [`run`](Self::run), this does not cancel your work when the lease is lost.
     ///
-    /// Dropping the election and all its clones stops the renewals and logs a warning, but does not
-    /// resign, since the work may still be running. That happens before the block of
-    /// `if locker.election(key).claim().await? { … }`. Other candidates are kept out for the rest
-    /// of the TTL, and the next claim of this locker with the same key and label continues the
-    /// ownership. For longer work, keep the election in a variable, or use
+    /// It ends with [`resign_ownership`](Self::resign_ownership), with
+    /// [`Locker::shutdown`](crate::Locker::shutdown), or when `main` returns, so a restarted
+    /// service becomes the owner at once. It also ends when both the election and its locker are
+    /// dropped, if it had lasted a second. Without glibc, a return from `main` ends only such an
+    /// ownership.
+    ///
+    /// Otherwise, dropping the election and all its clones only stops the renewals, since the work
+    /// may still be running. That happens before the block of
+    /// `if locker.election(key).claim().await? { … }`, and logs a warning. Other candidates are
+    /// kept out for the rest of the TTL, and the next claim of this locker with the same key and
+    /// label continues the ownership. For longer work, keep the election in a variable, or use
     /// [`try_campaign`](Self::try_campaign).
-    ///
-    /// Call `resign_ownership` before [`Locker::shutdown`](crate::Locker::shutdown), which
-    /// otherwise waits until its timeout, and then keeps the key until you resign or drop the
-    /// election.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -137,7 +142,7 @@ impl Election {
 
     fn claim_boxed(self) -> BoxFuture<'static, Result<bool>> {
         Box::pin(async move {
-            let _changing = self.owner.lock_for_change().await;
+            let mut claimed_at = self.owner.lock_for_change().await;
             if self.is_owner() {
                 return Ok(true);
             }
@@ -153,6 +158,9 @@ impl Election {
                 None => self.try_campaign().await?,
             };
             let owns = leadership.as_ref().is_some_and(Leadership::is_leader);
+            if leadership.is_some() && claimed_at.replace(self.locker.runtime().now()).is_none() {
+                self.locker.register_claim(&self.owner.leadership);
+            }
             *self.owner.leadership.lock() = leadership;
             Ok(owns)
         })
@@ -171,7 +179,7 @@ impl Election {
     }
 
     /// The name under which a dropped election with this key and label leaves its ownership.
-    fn parked_name(&self) -> Result<ParkedName> {
+    fn parked_name(&self) -> Result<ClaimName> {
         Ok((self.key.clone()?, self.owner.label.clone()))
     }
 }
@@ -180,13 +188,13 @@ impl Owner {
     pub(super) fn with_label(label: String) -> Self {
         Self {
             changing: sync::Mutex::default(),
-            leadership: Mutex::default(),
+            leadership: Arc::default(),
             label: Some(label),
             running: Mutex::default(),
         }
     }
 
-    async fn lock_for_change(&self) -> sync::MutexGuard<'_, ()> {
+    async fn lock_for_change(&self) -> sync::MutexGuard<'_, Option<Timestamp>> {
         // Under a `block_on` within a task, tokio's budget is never refilled.
         unconstrained(self.changing.lock()).await
     }
@@ -196,8 +204,8 @@ impl Drop for Owner {
     fn drop(&mut self) {
         let leadership = self.leadership.lock().take();
         if let Some(leadership) = leadership.filter(Leadership::is_leader) {
-            observe::dropped_as_owner(leadership.key());
-            leadership.into_guard().park(self.label.take());
+            let claimed_at = self.changing.get_mut().unwrap_or_default();
+            leadership.into_guard().park(self.label.take(), claimed_at);
         }
     }
 }
