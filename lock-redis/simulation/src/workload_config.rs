@@ -209,7 +209,8 @@ impl WorkloadConfig {
 
         let ttls: &[_] = match deployment.theme {
             _ if deployment.full_quarantine => &[3, 10],
-            Theme::Fleet | Theme::Masses | Theme::WornConnections | Theme::Resharding => &[30],
+            Theme::Fleet => &[30, 300],
+            Theme::Masses | Theme::WornConnections | Theme::Resharding => &[30],
             Theme::Refusals => &[5, 10, 30, 70, 70],
             Theme::Contract | Theme::Repeats => &[2, 2, 3, 10, 10],
             Theme::Votes => &[3, 5, 5, 10, 10, 30],

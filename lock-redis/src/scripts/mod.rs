@@ -85,6 +85,7 @@ mod part {
         include_str!("heartbeat/registry.lua"),
         include_str!("heartbeat/epoch.lua"),
         include_str!("heartbeat/absent.lua"),
+        include_str!("heartbeat/survey.lua"),
         include_str!("heartbeat/main.lua"),
     );
     pub(super) const PIECES: &str = include_str!("pieces.lua");

@@ -21,10 +21,12 @@ if not string.find(epoch_state, '^%x+ %d+ [1-9]') then return { reply, now, epoc
 local awaited_key = '{{prefix}}:awaited' .. string.sub(LIFE, string.len('{{prefix}}:life') + 1)
 local entries = redis.pcall('ZRANGE', awaited_key, '-2', '-1', 'WITHSCORES')
 
--- The stored expiries lack the lag, which can last until this time (see `heartbeat/lag.lua`).
-local lag_end = string.match(epoch_state, ' (%d+)') + {{unlisted_limit}}
+-- The wait usually ends at this limit. Until then, the stored expiries lack the lag.
+local limit = string.match(epoch_state, ' (%d+)') + {{unlisted_limit}}
 local latest
 for i = 1, #entries, 2 do
-  if entries[i] ~= '{{DUMMY_ENTRY}}' then latest = math.max(entries[i + 1], lag_end) end
+  if entries[i] ~= '{{DUMMY_ENTRY}}' then
+    latest = tonumber(now) < limit and limit or tonumber(entries[i + 1])
+  end
 end
 return { reply, now, epoch_state, latest }

@@ -272,17 +272,27 @@ impl Storm<'_> {
         }
     }
 
-    /// Partitions all processes but one, starting with a restart or a few seconds before it.
+    /// Restarts the server, and leaves only one process connected to it. The others are partitioned
+    /// from then or from a few seconds before. If they have long TTLs, they may die instead.
     pub(super) fn fleet(&mut self) {
+        let connected = self.rng.in_range(1..self.deployment.clients + 1);
+        let absent = (1..=self.deployment.clients).filter(|client| *client != connected);
+        let absent: Vec<_> = absent.map(|client| format!("client {client}")).collect();
+        let downtime = self.rng.below(&[700]);
+
+        if self.workload.ttls.iter().any(|ttl| *ttl > 60_000) && self.rng.percent(50) {
+            self.add(&format!("stop server for {downtime}ms keeping nothing"), 0, downtime);
+            // This outlasts the limit of a quarantine.
+            for client in absent {
+                self.add_for(&format!("crash {client}"), 0, 80_000);
+            }
+            return;
+        }
+
         let (at, keeps) =
             self.rng.pick(&[(0, ""), (0, " keeping nothing"), (6_000, " keeping nothing")]);
-        let downtime = self.rng.below(&[700]);
         self.add(&format!("stop server for {downtime}ms{keeps}"), at, downtime);
-
-        let connected = self.rng.in_range(1..self.deployment.clients + 1);
-        let late = (1..=self.deployment.clients).filter(|client| *client != connected);
-        let late = late.map(|client| format!("client {client}")).collect::<Vec<_>>().join(" + ");
         let duration = at + downtime + self.rng.pick(&[1_500, 13_000, 13_000, 13_000, 13_000]);
-        self.add_for(&format!("cut between {late} and servers"), 0, duration);
+        self.add_for(&format!("cut between {} and servers", absent.join(" + ")), 0, duration);
     }
 }

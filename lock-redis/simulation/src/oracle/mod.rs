@@ -126,6 +126,7 @@ const QUARANTINE_RULES: &[QuarantineRule] = &[
     ("a quarantine was too short", quarantines::is_too_short),
     ("a quarantine was too long", quarantines::is_too_long),
     ("a quarantine has outlasted every entry", quarantines::outlasts_every_entry),
+    ("a quarantine has exceeded its limit", quarantines::exceeds_the_limit),
     ("a quarantine had no cause", quarantines::is_without_cause),
     ("a process has sent heartbeats without a pause", quarantines::has_heartbeat_burst),
 ];

@@ -1,5 +1,5 @@
 //! Reclaims the leases of the absent processes that the server has assigned to this one, so that
-//! the quarantine need not wait for them. If that fails, the server keeps waiting.
+//! the quarantine need not outlast the long ones. If that fails, the server keeps waiting.
 
 use std::{mem, sync::Arc};
 

@@ -32,9 +32,8 @@ pub(super) struct HeartbeatPayload {
     pub(super) entry_ttl_with_replicas: Duration,
     /// The head of the process's manifest. Empty if it publishes none.
     pub(super) head: String,
-    /// The leases that the manifest covers, and whether it names them.
+    /// The leases that the manifest covers.
     pub(super) covers: Vec<Covered>,
-    pub(super) lists_leases: bool,
     /// The processes whose pieces are uploaded, each with the last piece that the server has.
     pub(super) uploads: Vec<(String, u64)>,
 }

@@ -102,9 +102,8 @@ impl EpochStatus {
     /// Reads the response to a heartbeat that was sent at `sent`. It has arrived `now`.
     pub(crate) fn of(reply: &Registered, name: String, sent: Timestamp, now: Timestamp) -> Self {
         let from_now = |time: u64| Duration::from_micros(time.saturating_sub(reply.now));
-        let latest = reply.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
         let awaited_sample =
-            reply.awaited.iter().rev().take(MAX_NAMES).map(|(name, _)| decode_holder(name));
+            reply.awaited.names.iter().rev().take(MAX_NAMES).map(|name| decode_holder(name));
 
         // The clock of this process may be the faster one.
         let wait = from_now(reply.extends_from);
@@ -115,9 +114,9 @@ impl EpochStatus {
             since: reply.since,
             at: reply.now,
             sent,
-            closed: if reply.closed == 0 { 0 } else { reply.closed.max(latest) },
+            closed: if reply.closed == 0 { 0 } else { reply.closed.max(reply.awaited.ends) },
             earliest_end: sent + from_now(reply.closed),
-            awaited: reply.awaited.len(),
+            awaited: reply.awaited.count,
             awaited_sample: awaited_sample.collect(),
             extends_from: (reply.extends_from != 0).then_some(extends_from),
         }

@@ -6,6 +6,9 @@
 -- expiries don't include it, so a registry that has a lag counts as that much older in the next
 -- epoch.
 --
+-- The last process to die leaves an entry that no heartbeat removes. So that it does not delay a
+-- restart hours later, a registry from long before that restart has no lag.
+--
 -- This uses one field of `manifests_key`, which only counts in the epoch that it names:
 --
 --   lag  `<epoch start> <server start if that was the loss, or 0> <time of the newest registry>`
@@ -14,9 +17,21 @@ local server_start, newest_registry = 0, 0
 -- The latest possible time of the data loss, and the lag. Both are 0 in an open epoch.
 local lost_at, lag = 0, 0
 
+-- When the server's process started, give or take a second. Nil if the server hides that.
+local function read_start_time()
+  local uptime_seconds = not {{stored_epoch_id}}
+    and string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
+  return uptime_seconds and now_us - uptime_seconds * 1000000 or nil
+end
+
 local function compute_lag(start)
   lost_at = server_start > 0 and server_start or tonumber(start)
   lag = newest_registry > 0 and math.max(lost_at - newest_registry, 0) or 0
+
+  -- `server_start` can't tell, because a restarted server may look promoted.
+  if lag > {{max_restart_lag}} and newest_registry < (read_start_time() or 0) + 1000000 then
+    lag = 0
+  end
 end
 
 local function load_lag(start)
@@ -45,9 +60,7 @@ end
 -- Begins the lag of a new epoch with its surviving registry.
 local function begin_lag(seen, earlier_lag)
   -- The time of a promotion is unknown, and so is that of a hidden restart.
-  local uptime_seconds = not (server.may_be_successor or {{stored_epoch_id}})
-    and string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
-  server_start, newest_registry = uptime_seconds and now_us - uptime_seconds * 1000000 or 0, 0
+  server_start, newest_registry = not server.may_be_successor and read_start_time() or 0, 0
   note_registry(seen, earlier_lag)
 end
 

@@ -44,6 +44,11 @@ local function process_id(process)
   return string.match(process, '^%x*')
 end
 
+-- Call this if more processes may be awaited than before (see `survey.lua`).
+local function forget_survey()
+  redis.call('HDEL', manifests_key, 'extends')
+end
+
 local function stored_manifest(process)
   return parse_manifest(redis.call('HGET', manifests_key, process))
 end
@@ -103,14 +108,17 @@ local function store_manifest(process, manifest, expiry)
 end
 
 -- Stores the pieces that the caller has uploaded for a manifest, and asks for any still missing.
+-- Returns whether the server has them all.
 local function sync_pieces(process, manifest)
-  if manifest and manifest.has_pieces then
-    local last = update_pieces(process_id(process), manifest.first, caller.pieces[process])
-    if last < manifest.last then
-      to_upload[#to_upload + 1], to_upload[#to_upload + 2] = process, last
-    end
-  end
+  local uploads = caller.pieces[process]
   caller.pieces[process] = nil
+  if not (manifest and manifest.has_pieces) then return true end
+
+  local last = update_pieces(process_id(process), manifest.first, uploads)
+  if last < manifest.last then
+    to_upload[#to_upload + 1], to_upload[#to_upload + 2] = process, last
+  end
+  return last >= manifest.last
 end
 
 -- A revoked lease may still be in a manifest. Processes copy these ids, so that none reclaims it.
@@ -124,13 +132,10 @@ local function store_revocations()
   if added_count > 0 then redis.call('HSET', manifests_key, 'revoked', now) end
 end
 
--- Returns the manifest of a registry entry, unless it is too old for that entry. An entry may
--- be copied without a manifest, so it can be much newer than a manifest from a snapshot.
-local function current_manifest(process, entry_expiry)
-  local manifest = stored_manifest(process)
-  return manifest
-    and tonumber(entry_expiry) <= head_expiry(process) + {{contact_loss_limit}} + {{confirmed_for}}
-    and manifest
+-- Whether the stored manifest of a process is recent enough for its registry entry. An entry may be
+-- copied without a manifest, so it can be much newer than a manifest from a snapshot.
+local function has_current_manifest(process, entry_expiry)
+  return tonumber(entry_expiry) <= head_expiry(process) + {{contact_loss_limit}} + {{confirmed_for}}
 end
 
 -- The last moment at which an old primary may still serve the writer of this manifest.

@@ -4,6 +4,7 @@
 #[cfg(feature = "tls-aws-lc-rs")]
 mod handshakes;
 mod health;
+mod limits;
 mod load;
 mod new_address;
 mod partitions;
