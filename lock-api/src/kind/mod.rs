@@ -12,7 +12,7 @@ mod semaphore;
 mod several;
 
 pub use election::{Election, Leader, LeaderChanges, Leadership};
-pub use job::{Job, JobOutcome, MARK_LABEL, is_for_job_mark};
+pub use job::{Job, JobOutcome, MARK_LABEL, describe_job_label, is_for_job_mark};
 pub(crate) use job::{JobNames, is_job_mark};
 pub use reentrant::{InScope, ReentrantGuard, ReentrantScope};
 pub use semaphore::Semaphore;

@@ -10,7 +10,8 @@ use std::{fmt, time::Duration};
 
 use super::{
     calendar::Period,
-    mark::{Found, Mark, RECORD_LABEL},
+    label::{Entry, Event, RECORD_LABEL},
+    mark::{Found, Mark},
     settings::{MAX_PERIOD, Settings},
 };
 use crate::{LockKey, Result};
@@ -18,61 +19,6 @@ use crate::{LockKey, Result};
 /// For how long a schedule yields to another one. After that both run, since they are more likely
 /// to be two jobs than the two sides of a deployment.
 const MAX_TRANSITION: Duration = Duration::from_hours(7 * 24);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Event {
-    /// The period's only run is about to begin.
-    Begun,
-    Succeeded,
-    /// A run of another schedule was close to the period's start.
-    Overlapped,
-}
-
-impl Event {
-    const ALL: [Self; 3] = [Self::Begun, Self::Succeeded, Self::Overlapped];
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Begun => "begun",
-            Self::Succeeded => "succeeded",
-            Self::Overlapped => "overlapped",
-        }
-    }
-
-    fn is_run(self) -> bool {
-        self != Self::Overlapped
-    }
-}
-
-#[derive(Clone, Copy)]
-struct Entry {
-    event: Event,
-    start: Duration,
-    next_start: Duration,
-    /// When the entry's *series* began, in which each period has had a run, or each an overlap.
-    since: Duration,
-}
-
-impl Entry {
-    fn parse(label: &str) -> Option<Self> {
-        let mut words = label.strip_prefix(RECORD_LABEL)?.split_whitespace();
-        let name = words.next()?;
-        let event = Event::ALL.into_iter().find(|event| event.name() == name)?;
-
-        let mut instant = || words.next()?.parse().ok().map(Duration::from_secs);
-        Some(Self { event, start: instant()?, next_start: instant()?, since: instant()? })
-    }
-
-    fn label(&self) -> String {
-        let [start, next_start, since] =
-            [self.start, self.next_start, self.since].map(|instant| instant.as_secs());
-        format!("{RECORD_LABEL} {} {start} {next_start} {since}", self.event.name())
-    }
-
-    const fn interval(&self) -> Duration {
-        self.next_start.saturating_sub(self.start)
-    }
-}
 
 /// A recorded run that can stand for a period without a mark.
 #[derive(Clone, Copy)]

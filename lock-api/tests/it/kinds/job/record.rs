@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use leasehold::{Job, Locker};
+use leasehold::{__internal::describe_job_label, Holder, Job, Locker};
 use leasehold_test_servers::Log;
 
 use super::{
@@ -48,6 +48,22 @@ async fn stored_format_is_stable_and_old_entries_expire() {
         overlap,
     ];
     assert_eq!(labels, expected);
+}
+
+#[test]
+fn labels_of_marks_and_entries_are_described_in_words() {
+    let cases = [
+        ("job-mark", Some("job mark")),
+        ("job-mark 5 100-200ms", Some("job mark")),
+        (&entry("begun", [HOUR, DAY, 0]), Some("run of 2027-01-01T01:00:00Z begun")),
+        (&entry("succeeded", [0, DAY, 0]), Some("run of 2027-01-01T00:00:00Z succeeded")),
+        (&entry("unknown", [0, DAY, 0]), Some("job record")),
+        (&format!("job-record begun {} 0 0", u64::MAX), Some("job record")),
+        ("job-marketing", None),
+    ];
+    for (label, words) in cases {
+        assert_eq!(describe_job_label(&Holder::new(label).unwrap()).as_deref(), words, "{label}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
