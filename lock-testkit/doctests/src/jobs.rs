@@ -130,7 +130,7 @@ mod schedule_change {
         fn all() -> Vec<Self> {
             let page = include_str!("../../../docs/jobs.md");
             let changes: Vec<_> = page.lines().filter_map(Self::parse).collect();
-            assert_eq!(changes.len(), 4);
+            assert_eq!(changes.len(), 3);
             changes
         }
 
@@ -163,10 +163,21 @@ mod schedule_change {
             }
             old_host.abort();
 
-            // Each row's next run is within 29 hours, and the one after it is later.
-            sleep(HOUR * 29).await;
+            let deployed = time(&format!("{TODAY}T11:00:00Z"));
+            sleep(time(&self.next_run).duration_since(deployed).unwrap() + HOUR).await;
             assert_eq!(COMPLETED.take(), [&*self.next_run], "{self:?}");
         }
+    }
+
+    /// The page's calendar that begins with the change's next run.
+    fn with_switch(job: Job, change: &Change) -> Job {
+        let switch = time(&change.next_run) - Duration::from_secs(1);
+        let cron: Cron = format!("0 {} * * *", change.new_hour).parse().unwrap();
+        job.calendar(move |after| {
+            let after = after.max(switch);
+            let after = Timestamp::try_from(after).ok()?.to_zoned_datetime(TimeZone::UTC);
+            SystemTime::try_from(cron.find_next_occurrence(&after, false).ok()?).ok()
+        })
     }
 
     fn daily_job(server: &MemoryBackend) -> Job {
@@ -181,20 +192,18 @@ mod schedule_change {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn switch_avoids_a_second_run_on_the_day_of_the_deployment() {
+        let change =
+            Change { old_hour: 3, new_hour: 15, next_run: format!("{TOMORROW}T15:00:00Z") };
+        change.assert_next_run(|server| with_switch(daily_job(server), &change)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn job_on_another_server_begins_after_the_switch() {
         for change in Change::all() {
             let server = OnceLock::new();
-            let switch = time(&change.next_run) - Duration::from_secs(1);
-            let cron: Cron = format!("0 {} * * *", change.new_hour).parse().unwrap();
-            let next_start = move |after: SystemTime| {
-                let after = after.max(switch);
-                let after = Timestamp::try_from(after).ok()?.to_zoned_datetime(TimeZone::UTC);
-                SystemTime::try_from(cron.find_next_occurrence(&after, false).ok()?).ok()
-            };
-
             let new_server = || MemoryBackend::paused_at(time(&format!("{TODAY}T10:00:00Z")));
-            let new_job =
-                |_: &_| daily_job(server.get_or_init(new_server)).calendar(next_start.clone());
+            let new_job = |_: &_| with_switch(daily_job(server.get_or_init(new_server)), &change);
             change.assert_next_run(new_job).await;
         }
     }

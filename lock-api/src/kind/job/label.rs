@@ -15,28 +15,25 @@ pub(super) const RECORD_LABEL: &str = "job-record";
 /// The beginning of the year 10000, which can't be shown as a date.
 const END_OF_DATES: Duration = Duration::from_secs(253_402_300_800);
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// How far a period has come, in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Event {
+    /// A host was waiting for the period's start, which no earlier run can therefore stand for.
+    Awaited,
     /// The period's only run is about to begin.
     Begun,
     Succeeded,
-    /// A run of another schedule was close to the period's start.
-    Overlapped,
 }
 
 impl Event {
-    const ALL: [Self; 3] = [Self::Begun, Self::Succeeded, Self::Overlapped];
+    const ALL: [Self; 3] = [Self::Awaited, Self::Begun, Self::Succeeded];
 
     const fn name(self) -> &'static str {
         match self {
+            Self::Awaited => "awaited",
             Self::Begun => "begun",
             Self::Succeeded => "succeeded",
-            Self::Overlapped => "overlapped",
         }
-    }
-
-    pub(super) fn is_run(self) -> bool {
-        self != Self::Overlapped
     }
 }
 
@@ -46,7 +43,8 @@ pub(super) struct Entry {
     pub(super) event: Event,
     pub(super) start: Duration,
     pub(super) next_start: Duration,
-    /// When the entry's *series* began, in which each period has had a run, or each an overlap.
+    /// For a run, the first start of its *series*, in which each period has had one. For an awaited
+    /// period, the start of the other schedule's last run before the wait.
     pub(super) since: Duration,
 }
 
@@ -65,6 +63,10 @@ impl Entry {
         let [start, next_start, since] =
             [self.start, self.next_start, self.since].map(|instant| instant.as_secs());
         format!("{RECORD_LABEL} {} {start} {next_start} {since}", self.event.name())
+    }
+
+    pub(super) fn is_run(&self) -> bool {
+        self.event != Event::Awaited
     }
 
     pub(super) const fn interval(&self) -> Duration {

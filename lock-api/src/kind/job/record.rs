@@ -5,30 +5,30 @@
 //! time. The record also informs a host with another schedule, or with a clock that is far behind.
 //! Each entry is a read lease whose label holds the data, so a backend without read locks has no
 //! record.
+//!
+//! A new loop begins with the current period, so a deployment with another schedule would repeat
+//! the run that the old hosts have just made. That run stands for the period instead. It never
+//! stands for a start that a host of the new schedule has waited for.
 
 use std::{fmt, time::Duration};
 
 use super::{
     calendar::Period,
     label::{Entry, Event, RECORD_LABEL},
-    mark::{Found, Mark},
+    mark::{Mark, expect_stored},
     settings::{MAX_PERIOD, Settings},
 };
-use crate::{LockKey, Result};
-
-/// For how long a schedule yields to another one. After that both run, since they are more likely
-/// to be two jobs than the two sides of a deployment.
-const MAX_TRANSITION: Duration = Duration::from_hours(7 * 24);
+use crate::Result;
 
 /// A recorded run that can stand for a period without a mark.
 #[derive(Clone, Copy)]
 pub(super) struct Cover {
     run: Entry,
-    pub(super) reason: Reason,
+    reason: Reason,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
+enum Reason {
     /// A host whose clock is ahead of this one's has run the period.
     OtherClock,
     OtherSchedule,
@@ -55,10 +55,12 @@ impl fmt::Display for Cover {
     }
 }
 
-/// The record, from the view of one period. It is used only under the job's lock.
+/// The record, from the view of one period. Runs are added to it only under the job's lock.
 pub(super) struct Record {
     job: Settings,
     period: Period,
+    /// Whether the period had begun when this host's loop did.
+    predates_loop: bool,
     storage: Mark,
     /// The entries as they were last read.
     entries: Vec<Entry>,
@@ -66,28 +68,56 @@ pub(super) struct Record {
 
 impl Record {
     /// `None` if the backend can't store a record.
-    pub(super) fn new(job: &Settings, period: Period) -> Result<Option<Self>> {
+    pub(super) fn new(
+        job: &Settings,
+        period: Period,
+        loop_start: Duration,
+    ) -> Result<Option<Self>> {
         let storage = Mark::new(&job.locker, &job.name, RECORD_LABEL)?;
-        Ok(storage.is_shared().then(|| Self { job: job.clone(), period, storage, entries: vec![] }))
+        Ok(storage.is_shared().then(|| Self {
+            job: job.clone(),
+            period,
+            predates_loop: period.start < loop_start,
+            storage,
+            entries: Vec::new(),
+        }))
     }
 
-    pub(super) const fn key(&self) -> &LockKey {
-        self.storage.key()
+    /// Returns a run that stands for this period. A run of another schedule must have reached the
+    /// event `done`, and is then kept in the record for the hosts that start later in the period.
+    pub(super) async fn find_cover(&mut self, done: Event) -> Result<Option<Cover>> {
+        self.read().await?;
+        let cover = self
+            .runs()
+            .filter_map(|&run| Some(Cover { run, reason: self.reason_to_skip(&run, done)? }))
+            .max_by_key(|cover| (cover.reason == Reason::OtherClock, cover.run.event));
+
+        if let Some(Cover { run, reason: Reason::OtherSchedule }) = cover {
+            self.keep_through_period(run).await?;
+        }
+        Ok(cover)
     }
 
-    /// Reads the record, and returns a run that can stand for this period.
-    pub(super) async fn find_cover(&mut self) -> Result<Option<Cover>> {
-        let leases = self.storage.leases().await?;
-        self.entries =
-            leases.iter().filter_map(|lease| Entry::parse(lease.holder.label()?)).collect();
+    /// Records that this host is waiting for the period, if a run of another schedule could stand
+    /// for it. A restart across the start would otherwise look like the deployment, and skip it.
+    pub(super) async fn add_awaited(&mut self) -> Result<()> {
+        self.read().await?;
+        let substitutes = self.runs().filter(|run| self.is_substitute(run));
+        let Some(since) = substitutes.map(|run| run.start).max() else { return Ok(()) };
 
-        let runs = self.entries.iter().filter(|entry| entry.event.is_run());
-        let covers =
-            runs.filter_map(|&run| Some(Cover { run, reason: self.reason_to_skip(&run)? }));
-        Ok(covers.max_by_key(|cover| (cover.reason == Reason::OtherClock, cover.has_succeeded())))
+        let Period { start, next_start, .. } = self.period;
+        self.add(Entry { event: Event::Awaited, start, next_start, since }).await
     }
 
-    fn reason_to_skip(&self, run: &Entry) -> Option<Reason> {
+    /// Records this period's run, which continues the series of the period before it.
+    pub(super) async fn add_run(&self, event: Event) -> Result<()> {
+        let Period { start, next_start, .. } = self.period;
+        let series = self.runs().filter(|run| self.leads_to_period(run));
+        let since = series.map(|run| run.since).min().unwrap_or(start);
+        self.add(Entry { event, start, next_start, since }).await
+    }
+
+    fn reason_to_skip(&self, run: &Entry, done: Event) -> Option<Reason> {
         let Period { start, next_start, .. } = self.period;
 
         // A later start alone proves nothing, because its host's clock may be ahead.
@@ -95,55 +125,62 @@ impl Record {
             return (run.since <= start).then_some(Reason::OtherClock);
         }
 
-        let is_close = start <= run.start + run.interval().min(next_start - start) / 2;
-        let counts = run.event == Event::Succeeded || !self.job.until_done;
-        (is_close && counts && !self.is_left_to_mark(run)).then_some(Reason::OtherSchedule)
+        let stands_for_period = if run.start == start {
+            // The mark decides, since an operator may have revoked it. But that of a schedule with
+            // a shorter period expires before this period is over.
+            (run.next_start..next_start).contains(&self.job.wall_time())
+        } else {
+            self.predates_loop && self.is_substitute(run)
+        };
+        (stands_for_period && run.event >= done).then_some(Reason::OtherSchedule)
     }
 
-    /// Whether the run's start is one of this schedule, so that only its mark counts. An operator
-    /// may have revoked that mark.
-    fn is_left_to_mark(&self, run: &Entry) -> bool {
+    /// Whether a deployment during this period would repeat this run of another schedule.
+    fn is_substitute(&self, run: &Entry) -> bool {
         let Period { start, next_start, .. } = self.period;
+        let latest_start = run.start + run.interval().min(next_start - start) / 2;
 
-        // The mark of a schedule with a shorter period expires before this period is over.
-        if run.start == start {
-            return !(run.next_start..next_start).contains(&self.job.wall_time());
-        }
-        self.job.period_from(run.start).is_ok_and(|period| period.start == run.start)
+        start <= latest_start
+            && run.start < next_start
+            && !self.was_awaited_after(run)
+            && !self.job.period_from(run.start).is_ok_and(|own| own.start == run.start)
     }
 
-    /// Whether to skip the period. Another schedule may not keep this one from its runs for good.
-    pub(super) fn yields_to(&self, cover: &Cover) -> bool {
-        match cover.reason {
-            // Whichever clock is right, this very period has had its run.
-            Reason::OtherClock => true,
-            // The time that has passed does not count, since the other schedule may be long gone.
-            Reason::OtherSchedule => {
-                let since = self.entry(Event::Overlapped).since;
-                cover.run.start.saturating_sub(since) <= MAX_TRANSITION
-            }
-        }
+    /// Whether a host has expected this period after that run. An earlier one doesn't count, since
+    /// its schedule was then replaced, and is now being restored by a rollback.
+    fn was_awaited_after(&self, run: &Entry) -> bool {
+        let mut entries = self.entries.iter().filter(|entry| self.leads_to_period(entry));
+        entries.any(|entry| run.start <= if entry.is_run() { entry.start } else { entry.since })
     }
 
-    /// Adds an entry for this period. `Nothing` means that it is stored.
-    pub(super) async fn add(&self, event: Event) -> Result<Found> {
-        let entry = self.entry(event);
+    /// Whether the entry is for this period's start, or for the one before it.
+    fn leads_to_period(&self, entry: &Entry) -> bool {
+        [entry.start, entry.next_start].contains(&self.period.start)
+    }
 
-        // The entry stays through the next period, so that a late run can continue its series.
+    fn runs(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.is_run())
+    }
+
+    async fn read(&mut self) -> Result<()> {
+        let leases = self.storage.leases().await?;
+        self.entries =
+            leases.iter().filter_map(|lease| Entry::parse(lease.holder.label()?)).collect();
+        Ok(())
+    }
+
+    /// The entry stays through the next period, so that a late run can continue its series.
+    async fn add(&self, entry: Entry) -> Result<()> {
         let hold = entry.next_start.saturating_sub(self.job.wall_time()) + entry.interval();
-        self.storage.store(&entry.label(), hold.min(MAX_PERIOD)).await
+        let found = self.storage.store(&entry.label(), hold.min(MAX_PERIOD)).await?;
+        expect_stored(found).map_err(|error| error.with_key(self.storage.key()))
     }
 
-    /// The entry for this period, which continues the series of the period before it.
-    fn entry(&self, event: Event) -> Entry {
-        let Period { start, next_start, .. } = self.period;
-        let series = self.entries.iter().filter(|other| {
-            other.event.is_run() == event.is_run()
-                && (other.next_start == start || other.start == start)
-        });
-
-        let first = if event.is_run() { start } else { self.job.wall_time() };
-        let since = series.map(|other| other.since).min().unwrap_or(first);
-        Entry { event, start, next_start, since }
+    /// The entry of a shorter period would expire too early. A mark can't replace it, since that
+    /// would also stop a host which has waited for this start.
+    async fn keep_through_period(&self, run: Entry) -> Result<()> {
+        let left = self.period.end.saturating_sub(self.job.wall_time());
+        let found = self.storage.set(&run.label(), left.min(MAX_PERIOD)).await?;
+        expect_stored(found).map_err(|error| error.with_key(self.storage.key()))
     }
 }

@@ -77,14 +77,15 @@ async fn done_until_is_set_by_later_hosts_only_with_until_done() {
     }
 }
 
-/// The job moves 50 s later. Without a new `done_until`, the alert would fire at the old start.
+/// The job moves 50 s later, just after the new start. Without a new `done_until`, the alert would
+/// fire at the old start.
 #[tokio::test]
 async fn skipped_period_is_done_only_if_the_other_run_has_succeeded() {
     for (output, done_until) in [(Ok(()), 450.0), (Err(0), 0.0)] {
         with_recorder(async |mut recorded| {
             let (server, clock) = MemoryBackend::manual(1);
             start_host(&Locker::new(server.clone()), |job| job, 20, output);
-            clock.advance(secs(130)).await;
+            clock.advance(secs(160)).await;
             take_job_gauges(&mut recorded);
 
             start_host(&Locker::new(server), |job| job.offset(secs(150)), 20, Ok(()));

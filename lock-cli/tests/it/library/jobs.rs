@@ -70,8 +70,8 @@ async fn job_runs_once_despite_restart_and_slow_responses() {
     );
 }
 
-/// Runs a daily job whose latest start was at this Unix time, until the period has a mark. Returns
-/// whether the work was called.
+/// Runs a daily job whose latest start was at this Unix time, until the period is marked or
+/// skipped. Returns whether the work was called.
 async fn runs_daily_job(url: &str, start: u64) -> bool {
     let locker = connect(url).await.unwrap();
     let job = locker.job("report", Duration::from_hours(24));
@@ -79,9 +79,12 @@ async fn runs_daily_job(url: &str, start: u64) -> bool {
     let job = job.offset(Duration::from_secs(start % 86_400));
     let running = tokio::spawn(job.run(move |_, _| ready(report_run.send(()))));
 
-    until("the period is marked", || {
-        let mark = block_on(locker.inspect(format!("report:{start}"))).unwrap();
-        mark.leases.iter().any(|lease| lease.released)
+    until("the period is marked, or the earlier success is kept in the record", || {
+        let [mark, record] = [format!("report:{start}"), "report:job-record".to_owned()]
+            .map(|key| block_on(locker.inspect(key)).unwrap().leases);
+        let labels = record.iter().filter_map(|lease| lease.holder.label());
+        mark.iter().any(|lease| lease.released)
+            || labels.filter(|label| label.contains("succeeded")).count() > 1
     });
     assert!(locker.shutdown(PERIOD).await.is_clean());
     running.await.unwrap().unwrap();

@@ -2,6 +2,7 @@
 
 mod calendar;
 mod clocks;
+mod deployments;
 mod faults;
 mod names;
 mod once;

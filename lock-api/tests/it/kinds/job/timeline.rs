@@ -3,9 +3,10 @@
 #![allow(clippy::disallowed_methods, reason = "the tests run on tokio's paused time")]
 
 use std::{
+    future::ready,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicI64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -54,6 +55,10 @@ pub(super) enum Schedule {
         cycle: i64,
         window: i64,
     },
+    /// A daily calendar that has no start before the `first`.
+    DailyFrom {
+        first: i64,
+    },
 }
 
 pub(super) const fn daily_at(offset: i64) -> Schedule {
@@ -65,17 +70,31 @@ pub(super) const fn every(period: i64) -> Schedule {
 }
 
 impl Schedule {
-    fn job(self, locker: &Locker) -> Job {
+    pub(super) fn start_after(self, minute: i64) -> i64 {
+        let next = |start: i64, cycle| minute + 1 + (start - minute - 1).rem_euclid(cycle);
         match self {
-            Self::Every { period, offset } => {
-                locker.job("report", minutes(period)).offset(minutes(offset))
+            Self::Every { period, offset } => next(offset - MIDNIGHT / 60, period),
+            Self::DailyFrom { first } => next(first, DAY).max(first),
+            Self::Calendar { starts, cycle, .. } => {
+                starts.iter().map(|&start| next(start, cycle)).min().unwrap()
             }
-            Self::Calendar { starts, cycle, window } => {
-                locker.job("report", minutes(window)).calendar(move |after| {
-                    let mut later = minute_of(after) + 1..;
-                    later.find(|minute| starts.contains(&minute.rem_euclid(cycle))).map(instant_of)
-                })
-            }
+        }
+    }
+
+    /// How late a run may begin, unless the next start comes sooner.
+    pub(super) const fn window(self) -> i64 {
+        match self {
+            Self::Every { period, .. } => period,
+            Self::Calendar { window, .. } => window,
+            Self::DailyFrom { .. } => DAY,
+        }
+    }
+
+    fn job(self, locker: &Locker) -> Job {
+        let job = locker.job("report", minutes(self.window()));
+        match self {
+            Self::Every { offset, .. } => job.offset(minutes(offset)),
+            _ => job.calendar(move |after| Some(instant_of(self.start_after(minute_of(after))))),
         }
     }
 }
@@ -92,10 +111,15 @@ pub(super) struct Timeline {
 pub(super) struct Host {
     pub(super) faults: Arc<Faults>,
     clock: Arc<SkewedClock>,
+    work_fails: Arc<AtomicBool>,
     task: JoinHandle<Result<()>>,
 }
 
 impl Host {
+    pub(super) fn break_work(&self) {
+        self.work_fails.store(true, Relaxed);
+    }
+
     pub(super) fn correct_clock(&self) {
         self.clock.skew.store(0, Relaxed);
     }
@@ -128,12 +152,14 @@ impl Timeline {
         let job = (self.mode)(schedule.job(&Locker::new(backend)));
         let runs = Arc::clone(&self.runs);
         let began = self.began;
+        let work_fails = Arc::new(AtomicBool::new(false));
+        let fails = Arc::clone(&work_fails);
         let task = spawn(job.run(move |_, start| {
             let now = minute_of(instant_of(0) + began.elapsed());
             runs.lock().unwrap().push((minute_of(start), now));
-            async { Result::<()>::Ok(()) }
+            ready(if fails.load(Relaxed) { Err("out of paper") } else { Ok(()) })
         }));
-        Host { faults, clock, task }
+        Host { faults, clock, work_fails, task }
     }
 
     /// Waits until one second into this minute, so that the runs which are due have happened.
