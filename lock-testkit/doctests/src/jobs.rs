@@ -69,36 +69,44 @@ mod daily_report {
 mod cron {
     use super::{COMPLETED, HOUR, join_all, settle, three_hosts_at, time};
 
-    include!(concat!(env!("OUT_DIR"), "/settle_nightly.rs"));
+    include!(concat!(env!("OUT_DIR"), "/settle_at.rs"));
 
-    #[tokio::test(start_paused = true)]
-    async fn each_night_has_one_run_through_both_changes_of_daylight_saving_time() {
-        let spring = ["2027-03-27T01:30:00Z", "2027-03-28T01:00:00Z", "2027-03-29T00:30:00Z"];
-        let autumn = ["2027-10-30T00:30:00Z", "2027-10-31T00:30:00Z", "2027-11-01T01:30:00Z"];
-        for starts in [spring, autumn] {
-            let hosts = three_hosts_at(starts[0]);
+    /// Expects exactly these runs. All hosts restart every 40 minutes, so also within the hour that
+    /// comes twice.
+    async fn assert_runs(expression: &str, starts: [&str; 3]) {
+        let starts = starts.map(|start| format!("2027-{start}:00Z"));
+        let hosts = three_hosts_at(&starts[0]);
+        let span = time(&starts[2]).duration_since(time(&starts[0])).unwrap();
 
-            // All hosts restart every 40 minutes, so also within the hour that comes twice.
-            for _ in 0..80 {
-                let running = join_all(hosts.clone().map(settle_nightly));
+        let restarting = async {
+            loop {
+                let running = join_all(hosts.clone().map(|host| settle_at(host, expression)));
                 tokio::time::timeout(HOUR * 2 / 3, running).await.unwrap_err();
             }
-            assert_eq!(COMPLETED.take(), starts);
-        }
+        };
+        let _elapsed = tokio::time::timeout(span + HOUR / 4, restarting).await;
+        assert_eq!(COMPLETED.take(), starts, "{expression}");
     }
 
-    #[test]
-    fn list_of_hours_omits_the_skipped_start_and_repeats_the_other() {
-        let cron: Cron = "30 2,14 * * *".parse().unwrap();
-        let zone = TimeZoneDatabase::bundled().get("Europe/Berlin").unwrap();
-        let next_start = |after: &str| {
-            let after = after.parse::<Timestamp>().unwrap().to_zoned_datetime(zone.clone());
-            SystemTime::try_from(cron.find_next_occurrence(&after, false).unwrap()).unwrap()
-        };
+    #[tokio::test(start_paused = true)]
+    async fn single_time_runs_once_at_both_changes_of_the_clocks() {
+        assert_runs("30 2 * * *", ["03-27T01:30", "03-28T01:00", "03-29T00:30"]).await;
+        assert_runs("30 2 * * *", ["10-30T00:30", "10-31T00:30", "11-01T01:30"]).await;
+    }
 
-        assert_eq!(next_start("2027-03-27T13:30:00Z"), time("2027-03-28T12:30:00Z"));
-        assert_eq!(next_start("2027-10-30T12:30:00Z"), time("2027-10-31T00:30:00Z"));
-        assert_eq!(next_start("2027-10-31T00:30:00Z"), time("2027-10-31T01:30:00Z"));
+    #[tokio::test(start_paused = true)]
+    async fn lists_and_ranges_run_once_at_both_changes_of_the_clocks() {
+        assert_runs("30 2,14 * * *", ["03-27T13:30", "03-28T01:00", "03-28T12:30"]).await;
+        assert_runs("30 2,14 * * *", ["10-30T12:30", "10-31T00:30", "10-31T13:30"]).await;
+        assert_runs("30 1-3 * * *", ["03-28T00:30", "03-28T01:00", "03-28T01:30"]).await;
+        assert_runs("30 1-3 * * *", ["10-30T23:30", "10-31T00:30", "10-31T02:30"]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wildcards_and_steps_run_in_each_hour_that_exists() {
+        assert_runs("30 * * * *", ["03-28T00:30", "03-28T01:30", "03-28T02:30"]).await;
+        assert_runs("30 */2 * * *", ["03-27T23:30", "03-28T02:30", "03-28T04:30"]).await;
+        assert_runs("30 */2 * * *", ["10-31T00:30", "10-31T01:30", "10-31T03:30"]).await;
     }
 }
 
