@@ -2,7 +2,7 @@
 //! server of version 7.0, through its public interface. The first line says when, and in which epoch; times and epoch are moved
 //! to those of the server at hand, as if it had been written a moment ago.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::join_all;
 use leasehold::{
@@ -15,7 +15,10 @@ use leasehold_redis::{FencedRedis, PlainRedis, RedisBackend, RedisConfig};
 use serde_json::Value;
 
 use super::text;
-use crate::server::Server;
+use crate::{
+    job::{HOUR, runs_start},
+    server::Server,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const RELEASES: [&str; 5] = ["fc650c2", "f339d2c", "c414c05", "264d818", "a7b9c8e"];
@@ -28,9 +31,11 @@ struct Opened {
     _server: Server,
 }
 
-/// Every time within a day of `written` becomes as far from `now`.
+/// Every time within a day of `written` becomes as far from `now`. The starts of a job's periods
+/// are in seconds, and all other times in microseconds.
 fn moved(text: &str, written: u64, now: u64) -> String {
-    const DAY: u64 = 86_400_000_000;
+    const SECOND: u64 = 1_000_000;
+    const DAY: u64 = 86_400 * SECOND;
     let mut moved = String::new();
     for part in text.split_inclusive(|c: char| !c.is_ascii_digit()) {
         let (digits, rest) =
@@ -38,6 +43,9 @@ fn moved(text: &str, written: u64, now: u64) -> String {
         match digits.parse::<u64>() {
             Ok(time) if digits.len() == 16 && time.abs_diff(written) < DAY => {
                 moved += &format!("{:016}", time + now - written);
+            }
+            Ok(time) if digits.len() == 10 && (time * SECOND).abs_diff(written) < DAY => {
+                moved += &(time + now / SECOND - written / SECOND).to_string();
             }
             _ => moved += digits,
         }
@@ -368,6 +376,32 @@ async fn the_mark_of_a_job_keeps_its_run_from_being_repeated() {
         let next = job.once("april", work).await;
         assert!(matches!(next, Ok(JobOutcome::Ran(Ok(())))), "{next:?}");
     }
+}
+
+/// Each job of the sample has a period of six hours, and its run began four hours ago. The last two
+/// then moved by an hour, which left a mark and an `overlapped` entry. That entry is not a run.
+#[tokio::test]
+async fn the_record_of_a_job_keeps_a_deployment_from_repeating_its_run() {
+    let opened = opened("39d1643-jobs").await;
+    let locker = Locker::new(opened.backend.clone());
+    let job = |name| locker.job(name, HOUR * 6);
+
+    let deployments = [
+        ("report", job("report"), HOUR, false),
+        ("billing", job("billing").until_done(), HOUR, false),
+        ("failed", job("failed").until_done(), HOUR, true),
+        ("moved", job("moved"), HOUR, false),
+        ("moved-again", job("moved-again"), HOUR * 2, true),
+    ];
+    join_all(deployments.map(async |(name, job, shift, runs)| {
+        let record = locker.inspect(format!("{name}:job-record")).await.unwrap();
+        let label = record.leases[0].holder.label().unwrap();
+        let seconds = label.split(' ').nth(2).unwrap().parse().unwrap();
+
+        let start = UNIX_EPOCH + Duration::from_secs(seconds) + shift;
+        assert_eq!(runs_start(&locker, job, start).await.unwrap(), runs, "{name}");
+    }))
+    .await;
 }
 
 #[tokio::test]
