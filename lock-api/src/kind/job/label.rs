@@ -18,7 +18,7 @@ const END_OF_DATES: Duration = Duration::from_secs(253_402_300_800);
 /// How far a period has come, in ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Event {
-    /// A host was waiting for the period's start, which no earlier run can therefore stand for.
+    /// A host was waiting for the period, so no earlier run stands for it, or for a later one.
     Awaited,
     /// The period's only run is about to begin.
     Begun,
@@ -63,10 +63,6 @@ impl Entry {
         let [start, next_start, since] =
             [self.start, self.next_start, self.since].map(|instant| instant.as_secs());
         format!("{RECORD_LABEL} {} {start} {next_start} {since}", self.event.name())
-    }
-
-    pub(super) fn is_run(&self) -> bool {
-        self.event != Event::Awaited
     }
 
     pub(super) const fn interval(&self) -> Duration {

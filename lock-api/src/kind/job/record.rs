@@ -15,7 +15,7 @@ use std::{fmt, time::Duration};
 use super::{
     calendar::Period,
     label::{Entry, Event, RECORD_LABEL},
-    mark::{Mark, expect_stored},
+    mark::{Found, Mark, expect_stored},
     settings::{MAX_PERIOD, Settings},
 };
 use crate::Result;
@@ -92,29 +92,39 @@ impl Record {
             .filter_map(|&run| Some(Cover { run, reason: self.reason_to_skip(&run, done)? }))
             .max_by_key(|cover| (cover.reason == Reason::OtherClock, cover.run.event));
 
+        // The entry of a shorter period would expire too early. A mark can't replace it, since that
+        // would also stop a host which has waited for this start.
         if let Some(Cover { run, reason: Reason::OtherSchedule }) = cover {
-            self.keep_through_period(run).await?;
+            self.store_until(run, self.period.end).await?;
         }
         Ok(cover)
     }
 
     /// Records that this host is waiting for the period, if a run of another schedule could stand
-    /// for it. A restart across the start would otherwise look like the deployment, and skip it.
+    /// for it or a later one. A restart across that start would otherwise look like the deployment.
     pub(super) async fn add_awaited(&mut self) -> Result<()> {
         self.read().await?;
-        let substitutes = self.runs().filter(|run| self.is_substitute(run));
-        let Some(since) = substitutes.map(|run| run.start).max() else { return Ok(()) };
-
         let Period { start, next_start, .. } = self.period;
-        self.add(Entry { event: Event::Awaited, start, next_start, since }).await
+        let reach = |run: &Entry| run.start + run.interval() / 2;
+        let substitutes =
+            || self.runs().filter(|run| start <= reach(run) && self.may_substitute(run));
+
+        let since = substitutes().map(|run| run.start).max();
+        let Some((since, until)) = since.zip(substitutes().map(reach).max()) else { return Ok(()) };
+        let entry = Entry { event: Event::Awaited, start, next_start, since };
+        self.store_until(entry, until.saturating_add(self.job.period)).await
     }
 
     /// Records this period's run, which continues the series of the period before it.
     pub(super) async fn add_run(&self, event: Event) -> Result<()> {
         let Period { start, next_start, .. } = self.period;
-        let series = self.runs().filter(|run| self.leads_to_period(run));
+        let series = self.runs().filter(|run| run.next_start == start || run.start == start);
         let since = series.map(|run| run.since).min().unwrap_or(start);
-        self.add(Entry { event, start, next_start, since }).await
+        let entry = Entry { event, start, next_start, since };
+
+        // The entry stays through the next period, so that a late run can continue its series.
+        let hold = next_start.saturating_sub(self.job.wall_time()) + entry.interval();
+        self.expect_stored(self.storage.store(&entry.label(), hold.min(MAX_PERIOD)).await?)
     }
 
     fn reason_to_skip(&self, run: &Entry, done: Event) -> Option<Reason> {
@@ -130,36 +140,30 @@ impl Record {
             // a shorter period expires before this period is over.
             (run.next_start..next_start).contains(&self.job.wall_time())
         } else {
-            self.predates_loop && self.is_substitute(run)
+            let is_close = start <= run.start + run.interval().min(next_start - start) / 2;
+            self.predates_loop && is_close && self.may_substitute(run)
         };
         (stands_for_period && run.event >= done).then_some(Reason::OtherSchedule)
     }
 
-    /// Whether a deployment during this period would repeat this run of another schedule.
-    fn is_substitute(&self, run: &Entry) -> bool {
-        let Period { start, next_start, .. } = self.period;
-        let latest_start = run.start + run.interval().min(next_start - start) / 2;
-
-        start <= latest_start
-            && run.start < next_start
-            && !self.was_awaited_after(run)
-            && !self.job.period_from(run.start).is_ok_and(|own| own.start == run.start)
+    /// Whether the run is of another schedule, and no host has waited for this one since. A wait
+    /// before the run doesn't count, since this schedule was then replaced, and is now restored.
+    fn may_substitute(&self, run: &Entry) -> bool {
+        let is_later_wait = |entry: &Entry| {
+            entry.event == Event::Awaited
+                && run.start <= entry.since
+                && entry.start <= self.period.start
+                && self.is_own_start(entry.start)
+        };
+        !self.is_own_start(run.start) && !self.entries.iter().any(is_later_wait)
     }
 
-    /// Whether a host has expected this period after that run. An earlier one doesn't count, since
-    /// its schedule was then replaced, and is now being restored by a rollback.
-    fn was_awaited_after(&self, run: &Entry) -> bool {
-        let mut entries = self.entries.iter().filter(|entry| self.leads_to_period(entry));
-        entries.any(|entry| run.start <= if entry.is_run() { entry.start } else { entry.since })
-    }
-
-    /// Whether the entry is for this period's start, or for the one before it.
-    fn leads_to_period(&self, entry: &Entry) -> bool {
-        [entry.start, entry.next_start].contains(&self.period.start)
+    fn is_own_start(&self, instant: Duration) -> bool {
+        self.job.period_from(instant).is_ok_and(|period| period.start == instant)
     }
 
     fn runs(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(|entry| entry.is_run())
+        self.entries.iter().filter(|entry| entry.event != Event::Awaited)
     }
 
     async fn read(&mut self) -> Result<()> {
@@ -169,18 +173,12 @@ impl Record {
         Ok(())
     }
 
-    /// The entry stays through the next period, so that a late run can continue its series.
-    async fn add(&self, entry: Entry) -> Result<()> {
-        let hold = entry.next_start.saturating_sub(self.job.wall_time()) + entry.interval();
-        let found = self.storage.store(&entry.label(), hold.min(MAX_PERIOD)).await?;
-        expect_stored(found).map_err(|error| error.with_key(self.storage.key()))
+    async fn store_until(&self, entry: Entry, instant: Duration) -> Result<()> {
+        let left = instant.saturating_sub(self.job.wall_time());
+        self.expect_stored(self.storage.set(&entry.label(), left.min(MAX_PERIOD)).await?)
     }
 
-    /// The entry of a shorter period would expire too early. A mark can't replace it, since that
-    /// would also stop a host which has waited for this start.
-    async fn keep_through_period(&self, run: Entry) -> Result<()> {
-        let left = self.period.end.saturating_sub(self.job.wall_time());
-        let found = self.storage.set(&run.label(), left.min(MAX_PERIOD)).await?;
+    fn expect_stored(&self, found: Found) -> Result<()> {
         expect_stored(found).map_err(|error| error.with_key(self.storage.key()))
     }
 }

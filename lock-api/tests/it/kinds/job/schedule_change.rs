@@ -166,6 +166,24 @@ async fn restart_across_the_first_new_start_does_not_skip_it() {
     }
 }
 
+/// The old run is close only to the second start, since the first has a short period.
+#[tokio::test(start_paused = true)]
+async fn downtime_across_two_new_starts_does_not_skip_the_second() {
+    for mode in MODES {
+        let timeline = Timeline::new(mode);
+        let new = nightly(&[HOUR, HOUR + 5]);
+        for (schedule, end) in [(daily_at(0), 10), (new, 20)] {
+            let _host = timeline.start(schedule);
+            timeline.wait_until(end).await;
+        }
+
+        timeline.wait_until(2 * HOUR).await;
+        let _restarted = timeline.start(new);
+        timeline.wait_until(3 * HOUR).await;
+        assert_eq!(timeline.take_starts(), [0, HOUR + 5]);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn until_done_retries_the_first_new_start_after_a_restart() {
     let timeline = Timeline::new(Job::until_done);
