@@ -18,19 +18,35 @@ pub struct HealthReport {
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub round_trip: Duration,
     /// An upper bound on how much longer the server will withhold new locks after a restart or
-    /// failover. This is usually zero.
+    /// failover. This is usually zero. Some locks may be [granted](Self::granted_ttl) already.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub quarantine: Duration,
     /// A few of the processes for which the quarantine waits, because they may hold lost leases. A
     /// process avoids that wait if it releases its locks and exits normally.
     pub awaited: Vec<Holder>,
+    /// The longest TTL that the server grants despite the quarantine. This is zero, except on
+    /// PostgreSQL after its `failover_wait`.
+    #[cfg_attr(
+        feature = "serde",
+        serde(with = "humantime_serde", skip_serializing_if = "Duration::is_zero")
+    )]
+    pub granted_ttl: Duration,
+    /// The cause of the quarantine and its remedy, if the backend knows them.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub explanation: Option<String>,
 }
 
 impl HealthReport {
     /// Creates a report that names no awaited process.
     #[must_use]
     pub const fn new(round_trip: Duration, quarantine: Duration) -> Self {
-        Self { round_trip, quarantine, awaited: Vec::new() }
+        Self {
+            round_trip,
+            quarantine,
+            awaited: Vec::new(),
+            granted_ttl: Duration::ZERO,
+            explanation: None,
+        }
     }
 
     /// Runs the default health check behind [`LockBackend::check_health`].

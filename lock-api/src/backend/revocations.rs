@@ -48,6 +48,21 @@ pub trait RevocationListener: Debug + Send + Sync {
     /// A locker responds by checking immediately that its leases are still held. This method must
     /// not block. The default implementation does nothing.
     fn may_have_missed(&self) {}
+
+    /// Called with how long a holder may rely on a grant or an extension, whatever its TTL is.
+    /// `None` means the whole TTL. The response to a request sent at `seen` has shown the limit.
+    ///
+    /// A server that waits only this long for lost leases after a failover reports it before each
+    /// longer grant or extension returns. A locker then confirms its longer leases regularly, and
+    /// ends one with [`Loss::Unconfirmed`](crate::Loss::Unconfirmed) if that fails for this long.
+    /// This method must not block. The default implementation does nothing.
+    fn confirmations_limited(&self, _limit: Option<Duration>, _seen: Timestamp) {}
+
+    /// Called with the cause of a quarantine and its remedy, before a refused request returns.
+    ///
+    /// A locker puts the text into that request's error. This method must not block. The default
+    /// implementation does nothing.
+    fn quarantine_explained(&self, _explanation: &str) {}
 }
 
 /// A backend's set of revocation listeners.
@@ -92,6 +107,16 @@ impl RevocationListeners {
     /// Notifies all listeners of a lease that is [unconfirmed](RevocationListener::unconfirmed).
     pub fn notify_unconfirmed(&self, id: LeaseId) {
         self.each(|listener| listener.unconfirmed(id));
+    }
+
+    /// Notifies all listeners of [a limit](RevocationListener::confirmations_limited).
+    pub fn notify_confirmations_limited(&self, limit: Option<Duration>, seen: Timestamp) {
+        self.each(|listener| listener.confirmations_limited(limit, seen));
+    }
+
+    /// Notifies all listeners of [an explanation](RevocationListener::quarantine_explained).
+    pub fn notify_quarantine_explained(&self, explanation: &str) {
+        self.each(|listener| listener.quarantine_explained(explanation));
     }
 
     fn each(&self, notify: impl Fn(&dyn RevocationListener)) {

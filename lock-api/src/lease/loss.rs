@@ -23,8 +23,11 @@ pub enum Loss {
     /// The locker was shut down, and the guard still existed shortly before the shutdown timeout.
     /// The key stays locked until the guard is dropped.
     Shutdown,
-    /// The server became unreachable before its replicas or other processes had copied the lease,
-    /// so a failover or restart may lose it.
+    /// The holder has lost contact with the server, and a failover or restart may lose the lease.
+    ///
+    /// On Redis, no replica or other process may have a copy of the lease yet. On a PostgreSQL
+    /// server that has had a standby, the lease got no confirmation for five minutes, or for
+    /// `failover_wait` if that is longer.
     Unconfirmed,
 }
 

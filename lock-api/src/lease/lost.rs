@@ -74,7 +74,7 @@ impl Wakeups {
         let alarm = self.alarm.get_mut();
         loop {
             record.tick_loss(runtime.now());
-            let Some(end) = record.certain_end() else {
+            let Some(end) = record.deadline() else {
                 return;
             };
 

@@ -33,7 +33,7 @@ impl Locker {
                 return released.or_lost().map(|()| None).map_err(|error| error.with_key(key));
             }
             Ok(TryAcquire::Held(held)) if held.reason == ContentionReason::Quarantine => {
-                Err(quarantine_error(key, held))
+                Err(quarantine_error(core, key, held))
             }
             Ok(TryAcquire::Held(held)) => Ok(Some(held)),
             Err(error) => Err(error.with_key_if_missing(key)),
