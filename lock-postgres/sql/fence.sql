@@ -3,8 +3,8 @@
 -- It knows nothing of where the leases are kept, so the tokens of any backend will do. This script
 -- installs, upgrades or repairs it, and keeps its rows and grants. It needs no superuser.
 DO $install$ DECLARE
-    -- The first numbers of advisory locks: `LHLL` and `LHLN` in ASCII.
-    script_locks CONSTANT int := 1279806540; schema_locks CONSTANT int := 1279806542;
+    -- The first number of an advisory lock: `LHLN` in ASCII.
+    schema_locks CONSTANT int := 1279806542;
     caller pg_catalog.text := pg_catalog.current_setting('role');
     callers_path pg_catalog.text := pg_catalog.current_setting('search_path');
     -- Otherwise a function of another user could run with the rights of the installer.
@@ -15,8 +15,7 @@ DO $install$ DECLARE
     creator pg_catalog.name; owner pg_catalog.name; version int; existing pg_catalog.oid[];
     missing pg_catalog.text[]; routine pg_catalog.text;
 BEGIN <<installation>> BEGIN
--- One installer of a schema at a time. Older scripts take the first lock alone, and exclusively.
-PERFORM pg_catalog.pg_advisory_xact_lock_shared(script_locks, 0);
+-- One installer of a schema at a time.
 PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leasehold'));
 
 -- A user that expires will be dropped with all that it owns. So what is new goes to the permanent
@@ -156,7 +155,7 @@ END $$;
 CREATE OR REPLACE FUNCTION leasehold.forget_fences(unused_for interval) RETURNS bigint
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    script_locks CONSTANT int := 1279806540;
+    forget_locks CONSTANT int := 1279806540; -- `LHLL` in ASCII
     since timestamptz := clock_timestamp() - unused_for;
     oldest bigint := date_part('epoch', since) * 1000000;
     deleted bigint;
@@ -165,7 +164,7 @@ BEGIN
         RAISE 'invalid unused_for: must be at least 0, value=`%`', unused_for
             USING ERRCODE = 'invalid_parameter_value';
     END IF;
-    PERFORM pg_advisory_xact_lock(script_locks, 1); -- the sequence must only grow
+    PERFORM pg_advisory_xact_lock(forget_locks, 1); -- the sequence must only grow
     PERFORM setval('leasehold.forgotten', oldest) FROM leasehold.forgotten
     WHERE last_value < oldest;
     DELETE FROM leasehold.fences WHERE name IN (

@@ -4,21 +4,20 @@ use std::{fmt, time::Duration};
 
 use serde::Deserialize;
 
-use crate::protocol::Response;
-
 /// The result of a successful [health check](crate::PostgresBackend::health).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
     /// The round-trip time of the check.
     pub round_trip: Duration,
-    /// The time until the server grants new locks again after a failover. Usually zero.
+    /// The time until the server grants locks of every TTL again after a failover. Usually zero.
     ///
-    /// This includes the longer wait of a request of this backend whose TTL exceeds
-    /// `failover_wait`, once the server has refused it.
+    /// [`Locker::health`](leasehold::Locker::health) also explains it in words, with the remedy.
     pub quarantine: Duration,
-    /// The last event that paused new locks. It is `None` if an operator has ended that pause, and
-    /// on schema version 3.
+    /// The longest TTL that the server grants despite the quarantine. This is zero until
+    /// `failover_wait` has passed, and without a quarantine.
+    pub granted_ttl: Duration,
+    /// The last event that paused new locks. It is `None` if an operator has ended that pause.
     pub last_failover: Option<Failover>,
 }
 
@@ -28,7 +27,8 @@ pub struct Health {
 pub struct Failover {
     /// What the server has noticed.
     pub cause: FailoverCause,
-    /// The time since the event. A request is refused until this has reached its TTL.
+    /// The time since the event. A request is refused until this has reached its TTL, or five
+    /// minutes.
     pub elapsed: Duration,
 }
 
@@ -51,22 +51,10 @@ pub enum FailoverCause {
 impl fmt::Display for FailoverCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Promotion => "a standby was promoted",
+            Self::Promotion => "a standby was promoted, or a backup was recovered",
             Self::Recovery => "a standby was restarted as a primary, or its primary crashed",
             Self::Restore => "the database was restored or copied",
             Self::Repair => "the table of leases was missing",
         })
-    }
-}
-
-/// The remaining quarantine and the last failover, if this is the response to a health check.
-pub(crate) const fn read(response: &Response) -> Option<(Duration, Option<Failover>)> {
-    match *response {
-        Response::Quarantine(left) => Some((Duration::from_micros(left), None)),
-        Response::Failover { quarantine, cause, elapsed } => {
-            let failover = Failover { cause, elapsed: Duration::from_micros(elapsed) };
-            Some((Duration::from_micros(quarantine), Some(failover)))
-        }
-        _ => None,
     }
 }

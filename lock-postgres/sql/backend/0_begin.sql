@@ -1,10 +1,10 @@
--- The backend, version 4. The files of this folder, in order, are one statement that installs,
+-- The backend, version 5. The files of this folder, in order, are one statement that installs,
 -- upgrades or repairs it. Leases, settings and grants stay, and clients go on working meanwhile.
 -- Instants are microseconds since 1970 on the server's clock, and durations are microseconds.
 DO $install$ DECLARE
-    this_version CONSTANT int := 4;
-    -- The first numbers of advisory locks: `LHLL` and `LHLN` in ASCII.
-    script_locks CONSTANT int := 1279806540; schema_locks CONSTANT int := 1279806542;
+    this_version CONSTANT int := 5;
+    -- The first number of an advisory lock: `LHLN` in ASCII.
+    schema_locks CONSTANT int := 1279806542;
     caller pg_catalog.text := pg_catalog.current_setting('role');
     callers_timeout pg_catalog.text := pg_catalog.current_setting('lock_timeout');
     callers_path pg_catalog.text := pg_catalog.current_setting('search_path');
@@ -16,7 +16,6 @@ DO $install$ DECLARE
     relations pg_catalog.oid[]; missing pg_catalog.text[]; routine pg_catalog.text;
 BEGIN <<installation>> BEGIN
 -- One installer of a schema at a time, as for the fence.
-PERFORM pg_catalog.pg_advisory_xact_lock_shared(script_locks, 0);
 PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leasehold'));
 
 owner := coalesce(

@@ -1,5 +1,5 @@
 -- Tables and types. Each is created as version 1 had it, and then gets what later versions added.
--- A new table or column stops a logical subscriber that lacks it, so version 4 adds neither.
+-- A new table or column stops a logical subscriber that lacks it, so versions 4 and 5 add neither.
 
 -- One row. A copy of another database's data brings a second: see `merge_settings`.
 IF to_regclass('leasehold.meta') IS NULL THEN

@@ -24,6 +24,7 @@ BEGIN
         WHEN 'timeline' THEN value := leasehold.timeline();
         WHEN 'system' THEN value := (pg_control_system()).system_identifier;
         WHEN 'replayed' THEN value := pg_last_wal_replay_lsn();
+        WHEN 'received' THEN value := pg_last_wal_receive_lsn();
         -- Only the sender of a logical subscription has a database.
         WHEN 'standby' THEN SELECT sender.pid INTO value
             FROM pg_stat_get_wal_senders() AS sender, pg_stat_get_activity(sender.pid)
@@ -54,26 +55,42 @@ THEN
     RETURN '0';
 END $$;
 
+-- Without `fsync`, the storage itself must be durable, and may be what follows this server.
+CREATE OR REPLACE FUNCTION leasehold.sees_standby() RETURNS boolean LANGUAGE sql AS
+$$ SELECT current_setting('fsync') = 'on' AND leasehold.unless_hidden('standby') IS NOT NULL $$;
+
 -- Records that a standby follows this server, which the standby then replicates. It waits for no
 -- lock, and leaves a changed `origin` to `begin_quarantine`.
 CREATE OR REPLACE FUNCTION leasehold.note_standby() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE settings leasehold.meta;
 BEGIN
     SELECT * INTO settings FROM leasehold.settings();
-    -- Without `fsync`, the storage itself must be durable, and may be what follows this server.
-    IF leasehold.history(settings.timeline) -> 'had_standby' IS NOT NULL
-        OR current_setting('fsync') = 'off'
-    THEN
-        RETURN;
-    END IF;
+    IF leasehold.history(settings.timeline) -> 'had_standby' IS NOT NULL THEN RETURN; END IF;
 
-    IF leasehold.unless_hidden('standby') IS NOT NULL THEN
+    IF leasehold.sees_standby() THEN
         UPDATE leasehold.meta SET timeline = leasehold.origin()
             || (leasehold.history(timeline) || '{"had_standby": true}')::text
         WHERE swept = (SELECT swept FROM leasehold.meta
             WHERE swept = settings.swept AND starts_with(timeline, leasehold.origin())
             FOR UPDATE SKIP LOCKED);
     END IF;
+END $$;
+
+-- The most that a request waits after a loss because of its ttl.
+CREATE OR REPLACE FUNCTION leasehold.max_ttl_wait() RETURNS bigint LANGUAGE sql IMMUTABLE AS
+$$ SELECT leasehold.micros('5 minutes') $$;
+
+-- How long a holder may rely on a response: no longer than a promoted standby would wait for it.
+-- Null if there has been no standby, or if it would not wait at all. This notes a new standby,
+-- which may miss the very batch that asks.
+CREATE OR REPLACE FUNCTION leasehold.confirmation_limit(stored text, failover_wait bigint)
+RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    IF leasehold.history(stored) -> 'had_standby' IS NULL THEN
+        IF NOT leasehold.sees_standby() THEN RETURN NULL; END IF;
+        PERFORM leasehold.note_standby();
+    END IF;
+    RETURN CASE WHEN failover_wait > 0 THEN greatest(failover_wait, leasehold.max_ttl_wait()) END;
 END $$;
 
 -- Why grants may be lost between the `history` that is known and the present server, or null.
@@ -113,8 +130,10 @@ BEGIN
     IF known ->> 'system' <> present ->> 'system' THEN known := known - 'had_standby'; END IF;
 
     IF cause IS NOT NULL AND settings.failover_wait > '0' THEN
-        -- The server of a copy may have been a primary long before the old one has stopped.
-        began := leasehold.clock() - CASE WHEN cause IN ('promotion', 'recovery')
+        -- The server of a copy may have been a primary long before the old one has stopped. That
+        -- includes a point-in-time recovery, which unlike a standby has streamed from no primary.
+        began := leasehold.clock() - CASE WHEN cause = 'recovery'
+                OR cause = 'promotion' AND leasehold.unless_hidden('received') IS NOT NULL
             THEN leasehold.micros(leasehold.primary_for()) ELSE 0 END;
         present := present || jsonb_build_object('cause', cause, 'began', began, 'swept', CASE
             WHEN known ->> 'pending' IS NOT NULL THEN 0 -- its sweeps were of other claims
@@ -142,13 +161,16 @@ LANGUAGE sql STABLE AS $$
 $$;
 
 -- Refuses a request until its own ttl has passed since the loss, because a lost lease on its key
--- probably had the same one. Otherwise the result has no response.
+-- probably had the same one. The holder of a longer one gives it up: see `confirmation_limit`.
+-- Otherwise the result has no response.
 --
 -- The request takes no place in the queue, where it would keep shorter ones waiting. It is told
 -- that it has kept one, since a client's other waiters all ask again after a new place.
 CREATE OR REPLACE FUNCTION leasehold.wait_out_ttl(request leasehold.op, now bigint,
     quarantine bigint, present text, OUT result leasehold.result) LANGUAGE plpgsql AS $$
-DECLARE remaining bigint := (leasehold.last_loss()).began + request.ttl - now; head leasehold.head;
+DECLARE
+    wait bigint := least(request.ttl, leasehold.max_ttl_wait());
+    remaining bigint := (leasehold.last_loss()).began + wait - now; head leasehold.head;
 BEGIN
     IF remaining > quarantine AND NOT EXISTS (SELECT FROM leasehold.claims
         WHERE id = request.id AND key = request.keys[1] AND open AND ends > now)
@@ -190,15 +212,16 @@ BEGIN
     WHERE id = request.id AND key = own_key;
 END $$;
 
--- Clients for version 3 don't ask for the cause, and could not read it.
+-- `with_cause` is ignored. During an upgrade, `apply` of version 4 still passes it.
 CREATE OR REPLACE FUNCTION leasehold.health(now bigint, quarantine bigint, with_cause boolean)
 RETURNS json LANGUAGE plpgsql AS $$
 DECLARE loss record;
 BEGIN
     SELECT * INTO loss FROM leasehold.last_loss();
-    IF with_cause AND loss.cause IS NOT NULL THEN
+    IF loss.cause IS NOT NULL THEN
         RETURN json_build_object('failover', json_build_object('quarantine', quarantine,
-            'cause', loss.cause, 'elapsed', greatest(now - loss.began, 0)));
+            'cause', loss.cause, 'elapsed', greatest(now - loss.began, 0),
+            'max_ttl_wait', leasehold.max_ttl_wait()));
     END IF;
     RETURN json_build_object('quarantine', quarantine);
 END $$;

@@ -6,15 +6,12 @@
 -- transaction then waits for both, before the client gets its answer. Another call may build on a
 -- batch that is not durable yet, but the WAL is in order: its own wait covers that batch too.
 --
--- `batch` is one array, or lines with an object each: see `apply`. Lines are answered with an
--- array. That has fewer results if they take long, and the client sends the rest again.
+-- `batch` has lines with an object each: see `apply`. They are answered with an array. That has
+-- fewer results if they take long, and the client sends the rest again.
 CREATE OR REPLACE PROCEDURE leasehold.run(client text, INOUT batch text) LANGUAGE plpgsql AS $$
-DECLARE
-    has_lines boolean := starts_with(batch, '{');
-    lines text[] := CASE WHEN has_lines THEN string_to_array(batch, chr(10)) ELSE ARRAY[batch] END;
-    line text; done record; results text; messages text[]; durability text;
+DECLARE line text; done record; results text; messages text[]; durability text;
 BEGIN
-    FOREACH line IN ARRAY lines LOOP
+    FOREACH line IN ARRAY string_to_array(batch, chr(10)) LOOP
         IF current_setting('transaction_isolation') <> 'read committed' THEN
             COMMIT;
             SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
@@ -22,7 +19,6 @@ BEGIN
         BEGIN
             done := leasehold.apply(line::json);
         EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
-            IF NOT has_lines THEN RAISE; END IF;
             done := leasehold.apply((line::jsonb || '{"again": true}')::json);
         END;
         results := concat_ws(',', results, row_to_json(done));
@@ -32,12 +28,7 @@ BEGIN
         COMMIT;
         EXIT WHEN clock_timestamp() > statement_timestamp() + '250ms';
     END LOOP;
-    IF has_lines THEN
-        batch := '[' || results || ']';
-    ELSE
-        -- The version tells a client that was connected before the upgrade that it may send lines.
-        batch := '{"version": 4,' || substr(results, 2);
-    END IF;
+    batch := '[' || results || ']';
     IF messages IS NOT NULL THEN
         -- NOTIFY locks the whole server until its commit, which must not wait for a disk.
         SET LOCAL synchronous_commit = off;

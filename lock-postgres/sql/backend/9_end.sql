@@ -5,7 +5,9 @@ IF stored IS NULL THEN
     SELECT this_version, coalesce(max(token), 0), -leasehold.clock() FROM leasehold.claims;
 END IF;
 PERFORM leasehold.merge_settings();
-UPDATE leasehold.meta SET version = this_version WHERE version < this_version;
+-- Clients for version 3 send their batches in a form that `run` does not take.
+UPDATE leasehold.meta SET version = this_version, oldest_client = greatest(oldest_client, 4)
+WHERE version < this_version OR oldest_client < 4;
 
 IF lost_claims THEN
     UPDATE leasehold.meta SET timeline = leasehold.history(timeline) || '{"pending": "repair"}';

@@ -277,7 +277,7 @@ impl PostgresConfig {
     /// Disables automatic installation, upgrades and repairs of the schema.
     ///
     /// Use this if you run [`BACKEND_SQL`](crate::BACKEND_SQL) as a migration. A database without
-    /// the schema, or with a version before 3, is rejected. Version 3 logs a warning.
+    /// the schema, or with a version before 4, is rejected. Version 4 logs a warning.
     pub const fn without_install(mut self) -> Self {
         self.install = false;
         self

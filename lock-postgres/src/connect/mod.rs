@@ -12,6 +12,7 @@ mod link;
 mod listener;
 mod login;
 mod passfile;
+mod pause_log;
 mod pipeline;
 mod probe;
 mod readiness;

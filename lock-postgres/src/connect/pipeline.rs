@@ -1,10 +1,9 @@
 //! Passes the operations of all tasks to the one task that has the connection.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use leasehold::{
-    __internal::Mutex, Error, LockKey, Result, Runtime, Timestamp, backend::Connecting, observe,
-    timeout_at,
+    __internal::Mutex, Error, LockKey, Result, Runtime, backend::Connecting, observe, timeout_at,
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -33,8 +32,6 @@ use crate::{
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
     holds: MinHoldTracker,
-    /// The latest end of a quarantine that a request was told.
-    refused_until: Mutex<Timestamp>,
     submissions: Mutex<Option<mpsc::UnboundedSender<Submission>>>,
 }
 
@@ -47,7 +44,6 @@ impl Pipeline {
         Self {
             shared: Arc::new(Shared { settings, inbox, readiness }),
             holds,
-            refused_until: Mutex::new(Timestamp::ORIGIN),
             submissions: Mutex::new(None),
         }
     }
@@ -70,11 +66,6 @@ impl Pipeline {
 
     pub(crate) const fn holds(&self) -> &MinHoldTracker {
         &self.holds
-    }
-
-    /// For how much longer a quarantine would refuse the requests that it has refused so far.
-    pub(crate) fn longest_refusal(&self) -> Duration {
-        self.refused_until.lock().since(self.runtime().now())
     }
 
     /// Connects now, and fails also if the listener is refused for a reason that lasts.
@@ -129,14 +120,10 @@ impl Pipeline {
 
     /// As [`call`](Self::call), with this priority.
     pub(crate) async fn call_as(&self, priority: Priority, op: Op<'_>) -> Result<Response> {
-        let began = self.runtime().now();
         let error = match self.submit(priority, &op).await {
             Ok(Response::IdReused) => id_reused(),
             Ok(Response::LimitMismatch(in_use)) => Error::limit_mismatch(in_use),
-            Ok(response) => {
-                self.note_refusal(&response, began);
-                return Ok(response);
-            }
+            Ok(response) => return Ok(response),
             Err(error) => error,
         };
 
@@ -154,16 +141,6 @@ impl Pipeline {
     /// Does an operation whose response nobody needs.
     pub(crate) fn send(&self, priority: Priority, op: &Op<'_>) {
         let _unsent = self.push(priority, op, None);
-    }
-
-    /// Counts from when the call `began`, so that the time has passed once the request is granted.
-    fn note_refusal(&self, response: &Response, began: Timestamp) {
-        if let Response::Held(held) = response
-            && let Some(left) = held.quarantine()
-        {
-            let mut refused_until = self.refused_until.lock();
-            *refused_until = (began + left).max(*refused_until);
-        }
     }
 
     async fn submit(&self, priority: Priority, op: &Op<'_>) -> Result<Response> {

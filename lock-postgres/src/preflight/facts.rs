@@ -1,11 +1,14 @@
 //! Queries the server's configuration, the user's privileges and the state of the schema.
 
+use std::time::Duration;
+
 use leasehold::Result;
 use serde::Deserialize;
 
 use super::publications;
 use crate::{
     connect::{Link, ValidatedConfig},
+    pause::format_duration,
     schema::{FENCE_PARTS, FENCE_VERSION, OLDEST_VERSION, PARTS, VERSION},
 };
 
@@ -54,7 +57,8 @@ SELECT pg_catalog.to_json(facts)::text FROM (SELECT
 /// `null` if the table `meta` has no row.
 const STATUS: &str = "
 SELECT coalesce((SELECT pg_catalog.to_json(status)::text
-    FROM (SELECT *, failover_wait::interval > '0' AS waits FROM leasehold.status()) AS status
+    FROM (SELECT *, (date_part('epoch', failover_wait::interval) * 1000000)::bigint AS wait_micros
+        FROM leasehold.status()) AS status
     WHERE version IS NOT NULL), 'null')";
 
 #[derive(Deserialize)]
@@ -93,10 +97,19 @@ pub(super) struct Facts {
 pub(super) struct Status {
     pub(super) version: i32,
     pub(super) oldest_client: i32,
-    pub(super) failover_wait: String,
-    /// Whether that is more than zero.
-    pub(super) waits: bool,
+    wait_micros: u64,
     pub(super) sees_failovers: bool,
+}
+
+impl Status {
+    pub(super) fn failover_wait(&self) -> String {
+        format_duration(Duration::from_micros(self.wait_micros))
+    }
+
+    /// Whether a failover pauses new locks.
+    pub(super) const fn waits(&self) -> bool {
+        self.wait_micros > 0
+    }
 }
 
 /// The state of the backend's schema.
@@ -108,7 +121,7 @@ pub(super) enum Schema {
     LacksSettings,
     /// Whole, but of an earlier version, on which this client does not work.
     Old,
-    /// Whole, and of an earlier version on which this client works with less protection.
+    /// Whole, and of an earlier version on which this client works with longer pauses.
     Outdated,
     /// Whole, or of a later version, whose parts this client does not know.
     Current,
@@ -156,7 +169,7 @@ impl Facts {
 
     /// Whether leases were lost with their table, so that the script makes new locks wait.
     pub(super) fn repair_starts_quarantine(&self) -> bool {
-        let waits = self.status.as_ref().map_or(!self.can_read_status(), |status| status.waits);
+        let waits = self.status.as_ref().map_or(!self.can_read_status(), Status::waits);
         waits && self.lacking(&["meta", "claims"]) == ["claims"]
     }
 

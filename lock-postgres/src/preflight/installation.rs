@@ -80,10 +80,9 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         }
         Schema::Outdated => {
             let reason = format!(
-                "the schema has version {version}, which lacks the protections of version \
-                 {VERSION}: two processes can hold one key after a restore, after a promotion \
-                 that shows no new timeline, or after a failover if the TTL exceeds failover_wait. \
-                 A failover can also repeat a job"
+                "the schema has version {version}, on which a request waits for its whole TTL after \
+                 a failover or a restore, and a point-in-time recovery can use up its pause before \
+                 the first call. Version {VERSION} fixes both"
             );
             (reason, "upgrades", Warn)
         }
@@ -103,7 +102,7 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         manual_install_hint(facts, name)
     };
     if facts.repair_starts_quarantine() {
-        let wait = facts.status.as_ref().map(|status| format!(" ({})", status.failover_wait));
+        let wait = facts.status.as_ref().map(|status| format!(" ({})", status.failover_wait()));
         reason = format!(
             "{reason}; leases were lost, so after the repair new locks wait for failover_wait{}",
             wait.unwrap_or_default()

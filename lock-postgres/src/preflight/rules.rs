@@ -67,13 +67,13 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
     let synchronous = "make commits wait for every standby that you might promote. All commits on \
                        the server then block while one of them is disconnected";
     let meta = name.qualified("meta");
-    let wait = &status.failover_wait;
+    let wait = status.failover_wait();
 
     let (severity, reason, remedy) = if !status.sees_failovers {
         let reason = "the server does not show its timeline, so a failover can go unnoticed: if \
                       it loses commits, two processes can hold one key";
         (Warn, reason.to_owned(), synchronous.to_owned())
-    } else if facts.synchronous && status.waits {
+    } else if facts.synchronous && status.waits() {
         let reason = format!(
             "new locks wait {wait} after a failover, in case the promoted standby lacks a grant"
         );
@@ -85,17 +85,13 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
         (Note, reason, remedy)
     } else if facts.synchronous {
         return None;
-    } else if status.waits {
+    } else if status.waits() {
         let reason =
             format!("a failover can lose the last grants, so new locks wait {wait} after one");
-        let longer_ttl = if status.version < VERSION {
-            "keep every TTL within that time until you upgrade the schema"
-        } else {
-            "a request with a longer TTL waits for that long"
-        };
+        let limit = if status.version < VERSION { "" } else { ", but at most 5m" };
         let remedy = format!(
-            "{longer_ttl}. To avoid the pause, see \"A failover without the pause\" in \
-             docs/postgres-failovers.md"
+            "a request with a longer TTL waits for that long{limit}. To avoid the pause, see \"A \
+             failover without the pause\" in docs/postgres-failovers.md"
         );
         (Note, reason, remedy)
     } else {

@@ -6,23 +6,19 @@ use leasehold::{LockKey, Result, Ttl, backend::AcquireRequest, timeout_at};
 
 use super::{
     Finding,
-    Severity::{Note, Refuse, Warn},
+    Severity::{Refuse, Warn},
 };
 use crate::{
     connect::{Link, ValidatedConfig, send_test, subscribe},
     error::unexpected,
-    health::{self, Failover},
     inbox::Inbox,
+    pause::{Pause, whole_seconds},
     protocol::{AcquireMethod, Batch, Op, Reply, Response},
     schema::LockSchema,
 };
 
 /// The fence rejects tokens that are more than this far ahead of the server's clock.
 const MAX_TOKEN_CLOCK_SKEW: Duration = Duration::from_hours(1);
-
-/// The SQLSTATE `object_not_in_prerequisite_state`, which Aurora is expected to return for
-/// `pg_current_wal_lsn()`. Schema version 3 calls that function in every batch.
-const TIMELINE_UNAVAILABLE: &str = "55000";
 
 /// Takes, renews and releases a key of its own in one batch, whose commit is like any other. Closes
 /// the connection.
@@ -42,7 +38,8 @@ pub(super) async fn lock(mut link: Link, settings: &ValidatedConfig) -> Result<V
         Op::health(),
     ];
     let ops = ops.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>();
-    let ops = [Batch::new(&ops.map_err(|error| unexpected(&error))?)];
+    let asks_limit = false;
+    let ops = [Batch::new(&ops.map_err(|error| unexpected(&error))?, asks_limit)];
 
     let response_timeout = response_timeout.get();
     let deadline = runtime.now() + response_timeout;
@@ -64,42 +61,21 @@ pub(super) async fn lock(mut link: Link, settings: &ValidatedConfig) -> Result<V
         Err(error) => {
             let command = settings.schema.script_command();
             let repair = format!("as the schema's owner, run the SQL that `{command}` prints");
-            let is_transient = error.is_retryable() && error.code() != Some(TIMELINE_UNAVAILABLE);
-            let remedy = if is_transient { slow } else { &repair };
+            let remedy = if error.is_retryable() { slow } else { &repair };
             vec![Finding::new("lock", Refuse, &format!("a trial lock failed: {error}"), remedy)]
         }
     })
 }
 
-/// A warning while all new locks wait, and then a note, since those with a long TTL may still do.
+/// A warning while any request is refused.
 fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
-    let (_, failover) = health::read(reply.answers.last()?)?;
-    let left = reply.quarantine.div_ceil(1_000_000);
+    let pause = Pause::of_health(reply.answers.last()?).filter(|pause| !pause.left().is_zero())?;
 
-    let mut effects = Vec::new();
-    if left > 0 {
-        effects.push(format!("new locks wait {left} s more"));
-    }
+    let mut reason = pause.reason();
     if reply.quarantine > reply.failover_wait {
-        effects
-            .push("since that began, failover_wait was lowered or the clock was set back".into());
+        reason += "; since that began, failover_wait was lowered or the clock was set back";
     }
-    let mut reason = "leases may have been lost".to_owned();
-    if let Some(Failover { cause, elapsed }) = failover
-        && elapsed < Ttl::MAX.get()
-    {
-        reason += &format!(" {} s ago, when {cause}", elapsed.as_secs());
-        effects.push("a request waits until its own TTL has passed since the loss".into());
-    }
-    let reason = format!("{reason}, so {}", effects.join("; "));
-
-    let remedy = format!(
-        "wait. Only if no lease was lost, or your longest TTL has passed since the pause began, \
-         end it with UPDATE {} SET closed_until = 0",
-        schema.qualified("meta")
-    );
-    let severity = if left > 0 { Warn } else { Note };
-    (!effects.is_empty()).then(|| Finding::new("lock", severity, &reason, &remedy))
+    Some(Finding::new("lock", Warn, &reason, &pause.remedy(schema)))
 }
 
 /// Warns of tokens that the fence refuses. Tokens never fall, so they stay ahead of a clock that
@@ -107,12 +83,13 @@ fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
 fn clock(reply: &Reply, ttl: Ttl) -> Option<Finding> {
     let Response::Granted(granted) = reply.answers.first()? else { return None };
     let ahead = Duration::from_micros(granted.grant(ttl).token.get().checked_sub(reply.now)?);
-    let left = ahead.checked_sub(MAX_TOKEN_CLOCK_SKEW)?.as_secs() + 1;
+    let left = ahead.checked_sub(MAX_TOKEN_CLOCK_SKEW)? + Duration::from_secs(1);
 
     let reason = format!(
-        "tokens are {} s ahead of the server's clock, which must have been set back: the fence \
-         refuses them for {left} s more",
-        ahead.as_secs()
+        "tokens are {} ahead of the server's clock, which must have been set back: the fence \
+         refuses them for {} more",
+        whole_seconds(ahead),
+        whole_seconds(left)
     );
     let remedy = "wait, or stop every process that takes locks and reset the tokens, which makes \
                   jobs repeat their period. See \"A step of the clock\" in \

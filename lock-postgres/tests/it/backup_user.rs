@@ -72,7 +72,7 @@ fn released_fence() -> &'static str {
 const READS: [&str; 2] = ["TABLE leasehold.claims", "TABLE leasehold.fences"];
 
 const WRITES: [&str; 9] = [
-    "CALL leasehold.run('', '[]')",
+    "CALL leasehold.run('', '{\"ops\": []}')",
     "SELECT leasehold.apply('[]')",
     "SELECT leasehold.revoke('held', 0, 0)",
     "SELECT leasehold.begin_quarantine('')",

@@ -32,15 +32,16 @@ async fn promotion_preserves_mutual_exclusion_and_token_order() {
     let moving = locker.lock("moving").ttl(LONG * 2).acquire().await.unwrap();
     let handover = moving.detach().await.unwrap();
 
+    // The standby's clock is behind. That is set here, so that no call can precede it.
+    primary.sql(&shifted_clock(format!("-50 * (current_setting('port') = '{second}')::int")));
     wait_for_replay(&primary, &standby).await;
 
-    // The standby misses this grant, and its clock is behind after the promotion.
+    // The standby misses this grant.
     standby.kill();
     let lost = old.lock("lost").ttl(WAIT).acquire().await.unwrap();
     primary.kill();
     standby.start_again();
     standby.promote();
-    standby.sql(&shifted_clock(-50));
     assert_eq!(standby.sql("SELECT count(*) FROM leasehold.claims WHERE key = 'lost'"), "0");
 
     wait_until("the new primary is found", || async { backend.health().await.is_ok() }).await;
@@ -113,6 +114,6 @@ async fn failover_wait_counts_from_the_promotion() {
 
     let backend = connect(standby.url_of("shop", "postgres")).await;
     let health = backend.health().await.unwrap();
-    assert_eq!(health.quarantine, Duration::ZERO);
+    assert!(health.granted_ttl >= Duration::from_secs(2), "{health:?}");
     assert_eq!(health.last_failover.unwrap().cause, FailoverCause::Promotion);
 }

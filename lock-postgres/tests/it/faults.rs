@@ -298,7 +298,7 @@ async fn holder_loses_lease_when_server_clock_steps_past_expiry() {
 }
 
 /// SQL that sets the backend's clock on the server this many seconds ahead.
-pub(crate) fn shifted_clock(seconds: i32) -> String {
+pub(crate) fn shifted_clock(seconds: impl std::fmt::Display) -> String {
     format!(
         "CREATE OR REPLACE FUNCTION leasehold.clock() RETURNS bigint LANGUAGE sql AS
         $$ SELECT ((date_part('epoch', clock_timestamp()) + {seconds}) * 1000000)::bigint $$"

@@ -13,6 +13,8 @@ mod cleanup;
 #[cfg(feature = "__slow_tests")]
 mod clock;
 mod config;
+#[cfg(feature = "__slow_tests")]
+mod confirmations;
 mod conformance;
 #[cfg(feature = "__slow_tests")]
 mod cost;

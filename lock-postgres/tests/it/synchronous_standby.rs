@@ -102,7 +102,7 @@ async fn stalled_lock_moves_to_promoted_standby_without_quarantine() {
 
     // The preflight's remedy sets `failover_wait` to 0.
     let finding = lenient_config(&url).preflight().await.unwrap().remove(0);
-    assert!(finding.reason.contains("wait 00:00:30"), "{finding}");
+    assert!(finding.reason.contains("wait 30s"), "{finding}");
     primary.sql(&finding.remedy[finding.remedy.find("UPDATE").unwrap()..]);
     assert_eq!(findings(&lenient_config(&url)).await, []);
 
