@@ -8,7 +8,9 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Holder, KeyState, Leader, LeaseInfo, LockKey, Mode, WaiterInfo};
+use leasehold::{
+    __internal::describe_job_label, Holder, KeyState, Leader, LeaseInfo, LockKey, Mode, WaiterInfo,
+};
 use serde::Serialize;
 
 use crate::status::Failure;
@@ -167,7 +169,7 @@ fn table<const N: usize>(columns: [Column; N], rows: &[[String; N]]) -> Result<(
     })
 }
 
-/// Prints the table of `list`: for each key, its oldest lease and its number of waiters.
+/// Prints the table of `list`: for each key, one lease and the number of waiters.
 pub(crate) fn keys(keys: &BTreeMap<LockKey, KeyState>) -> Result<(), Failure> {
     let row = |(key, state): (&LockKey, &KeyState)| {
         let [age, left, holder] = match summary(&state.leases) {
@@ -181,8 +183,14 @@ pub(crate) fn keys(keys: &BTreeMap<LockKey, KeyState>) -> Result<(), Failure> {
     table(columns, &keys.iter().map(row).collect::<Vec<_>>())
 }
 
-/// The lease that stands for a key, and the text for its holder.
+/// The lease that stands for a key, and the text for its holder. That is the oldest lease, but for
+/// a job's marks or record the latest entry, in words.
 fn summary(leases: &[LeaseInfo]) -> Option<(&LeaseInfo, String)> {
+    let latest = leases.iter().max_by_key(|lease| lease.token)?;
+    if let Some(words) = describe_job_label(&latest.holder).filter(|_| latest.mode == Mode::READ) {
+        return Some((latest, words));
+    }
+
     let (oldest, others) = leases.split_first()?;
     let count = if others.is_empty() { String::new() } else { format!("+{}", others.len()) };
     Some((oldest, format!("{}{count}", oldest.holder)))

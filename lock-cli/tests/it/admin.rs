@@ -100,6 +100,24 @@ fn list_aligns_its_columns() {
 }
 
 #[test]
+fn list_shows_a_mark_in_words_but_keeps_a_users_label() {
+    let env = TestEnv::new();
+    assert_eq!(
+        env.run(&["run", "--min-hold", "2h", "--label", "job-mark 1", "k", "true"]).status,
+        0
+    );
+
+    let table = env.run(&["list"]).stdout;
+    let rows: Vec<_> = table.lines().skip(1).collect();
+    assert!(rows[0].contains("  job-mark 1@") && rows[0].ends_with("  k"), "{table}");
+    assert!(rows[1].contains("  job mark  ") && rows[1].ends_with("  k:job-hold"), "{table}");
+
+    let json: Value = serde_json::from_str(&env.run(&["list", "--json", "k:"]).stdout).unwrap();
+    let label = json["leases"][0]["holder"]["label"].as_str().unwrap();
+    assert!(label.starts_with("job-mark "), "{json}");
+}
+
+#[test]
 fn list_succeeds_if_stdout_is_a_closed_pipe() {
     let env = TestEnv::new();
     assert_eq!(env.run(&["run", "--min-hold", "20", "k", "true"]).status, 0);

@@ -15,6 +15,7 @@ use leasehold_redis::{PlainRedis, RedisBackend};
 use leasehold_test_servers::{PostgresServer, RedisServer, Relay, until};
 
 use super::connect;
+use crate::support::TestEnv;
 
 const PERIOD: Duration = Duration::from_secs(120);
 
@@ -101,4 +102,18 @@ async fn moved_start_does_not_repeat_the_run() {
         assert!(runs_daily_job(&url, now - 7 * 3_600).await);
         assert!(!runs_daily_job(&url, now - 6 * 3_600).await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn list_shows_the_mark_and_the_latest_entry_of_the_record_in_words() {
+    let env = TestEnv::new();
+    let now = Runtime::tokio().clock().system_time().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let start = now - now % 3_600 - 3_600;
+    assert!(runs_daily_job(&env.server.url(), start).await);
+
+    let table = env.run(&["list", "report:"]).stdout;
+    let rows: Vec<_> = table.lines().skip(1).collect();
+    let words = format!("T{:02}:00:00Z succeeded  report:job-record", start / 3_600 % 24);
+    assert!(rows[0].contains("  job mark  ") && rows[0].ends_with(&start.to_string()), "{table}");
+    assert!(rows[1].contains("  run of 20") && rows[1].ends_with(&words), "{table}");
 }
