@@ -3,7 +3,7 @@
 use std::{fmt::Display, io, time::Duration};
 
 use leasehold::{
-    __internal::Excerpt,
+    __internal::{Excerpt, lease_deadline},
     Effect, Error, ErrorKind, Guard, LockBackend, Runtime,
     backend::{AcquireRequest, Resume, ResumeRequest},
     timeout_at,
@@ -41,7 +41,7 @@ pub(super) fn start(
 ) -> Result<ProcessTree, Failure> {
     let command = command::command(program, guard);
     let name = command.as_std().get_program().to_string_lossy().into_owned();
-    let left = || guard.valid_until().since(runtime.now());
+    let left = || lease_deadline(guard).since(runtime.now());
     ProcessTree::start(command, descriptor, signals, kill_after, left)
         .map_err(|error| not_started(name, &error))
 }

@@ -44,6 +44,28 @@ fn run_is_exclusive_and_terminated_by_revoke() {
 }
 
 #[test]
+fn pause_for_long_ttls_is_an_outage_only_for_a_run_with_one() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
+    let url = server.url();
+    let spawn = |args: &[&str]| env.spawn_with(args, use_postgres(&url));
+    let _holder = spawn(&["run", "k", "-c", "echo > held; sleep 60"]);
+    env.wait_for_line("held");
+    server.sql(
+        "UPDATE leasehold.meta SET closed_until = leasehold.clock(),
+            timeline = leasehold.origin() || (leasehold.history(timeline)
+                || jsonb_build_object('cause', 'restore', 'began', leasehold.clock() - 60000000))::text",
+    );
+
+    let short = spawn(&["run", "-w", "5", "--server-wait", "1", "k", "true"]);
+    let long = spawn(&["run", "--ttl", "24h", "--server-wait", "1", "free", "true"]);
+    let (short, long) = (short.wait(), long.wait());
+    assert_eq!((short.status, long.status), (75, 69), "{}{}", short.stderr, long.stderr);
+    assert!(!long.stderr.contains("grants no new locks"), "{}", long.stderr);
+    assert!(long.stderr.contains("use a TTL of at most 1m"), "{}", long.stderr);
+}
+
+#[test]
 fn check_passes_only_after_the_full_schema_is_installed() {
     let env = TestEnv::new();
     let server = PostgresServer::start();
