@@ -59,11 +59,12 @@ fn waiting_processes_do_not_each_examine_every_absent_one() {
     block_on(futures::future::join_all(live.iter().map(|backend| backend.check_health())));
     until("every absent process is reclaimed for", || registered(&server).len() as u64 >= ABSENT);
 
-    let started = runtime().now();
+    let clock = leasehold::Runtime::background();
+    let started = clock.now();
     let before = server.calls("zscore");
-    block_on(leasehold::Runtime::background().sleep(SECOND * 6));
+    block_on(clock.sleep(SECOND * 6));
     let lookups = server.calls("zscore") - before;
-    let seconds = runtime().now().since(started).as_secs() + 1;
+    let seconds = clock.now().since(started).as_secs() + 1;
 
     // Each second has one survey, and each process may read the registry every other second.
     let limit = seconds * (ABSENT + LIVE * (10 + (ABSENT + LIVE) / 2));
