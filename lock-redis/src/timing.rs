@@ -52,10 +52,6 @@ pub(crate) const MAX_PREPUBLISHED_TTL: Duration = Duration::from_secs(60);
 /// keeps an epoch closed for longer.
 pub(crate) const UNLISTED_LIMIT: Duration = Duration::from_secs(72);
 
-/// This long before an epoch stops waiting for a better manifest of an absent process, the leases
-/// of an incomplete or outdated one are reclaimed.
-pub(crate) const LAST_RESORT: Duration = Duration::from_secs(12);
-
 /// A registry from before a restart that is older than this says nothing about who is still alive.
 /// Under Redis's default `save` rules, a holder's heartbeats cause a snapshot every five minutes.
 pub(crate) const MAX_RESTART_LAG: Duration = Duration::from_mins(15);

@@ -12,7 +12,7 @@ use super::{
     },
 };
 use crate::timing::{
-    CONFIRMATION_TTL, CONTACT_LOSS_LIMIT, LAST_RESORT, MAX_PREPUBLISHED_TTL, MAX_RESTART_LAG,
+    CONFIRMATION_TTL, CONTACT_LOSS_LIMIT, MAX_PREPUBLISHED_TTL, MAX_RESTART_LAG,
     REGISTRATION_MARGIN, RENEWAL_PAUSE, SHORTEST_QUARANTINE, UNLISTED_LIMIT,
 };
 
@@ -120,7 +120,6 @@ fn expand(placeholder: &str, settings: &Settings, dialect: Dialect) -> Option<St
         "contact_loss_limit" => CONTACT_LOSS_LIMIT.as_micros().to_string(),
         "registration_margin" => REGISTRATION_MARGIN.as_micros().to_string(),
         "unlisted_limit" => UNLISTED_LIMIT.as_micros().to_string(),
-        "last_resort" => LAST_RESORT.as_micros().to_string(),
         "max_restart_lag" => MAX_RESTART_LAG.as_micros().to_string(),
         "published_ahead" => MAX_PREPUBLISHED_TTL.as_micros().to_string(),
 

@@ -4,7 +4,7 @@
 //! responds, however slow it is and however often the connection breaks.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fmt::Write as _,
     mem,
     sync::{Arc, Weak},
@@ -12,19 +12,12 @@ use std::{
 };
 
 use super::{copies::Copies, revoked::Revoked, text::Manifest};
-use crate::{
-    args::micros,
-    recovery::leases::Claim,
-    reply::Registered,
-    timing::{LAST_RESORT, UNLISTED_LIMIT},
-};
+use crate::{recovery::leases::Claim, reply::Registered};
 
 /// The pending reclaims of one epoch, by process name.
 #[derive(Debug, Default)]
 pub(crate) struct Absent {
     all: BTreeMap<String, Work>,
-    /// The processes for which [`Cause::Incomplete`] was tried.
-    salvaged: BTreeSet<String>,
     /// The completed processes, formatted as an argument of the next heartbeat.
     done: String,
     /// Whether a lease was reclaimed since the last heartbeat.
@@ -38,21 +31,10 @@ pub(crate) struct Absent {
 #[derive(Debug)]
 struct Work {
     manifest: String,
-    cause: Cause,
+    /// Whether the server waits for the process. Otherwise it had opened without knowing of it.
+    is_awaited: bool,
     /// `None` until the manifest was read.
     remaining: Option<Remaining>,
-}
-
-/// Why this process reclaims for another one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cause {
-    /// The server has assigned the reclaim, and waits for it.
-    Awaited,
-    /// The server had opened without knowing of that process.
-    Late,
-    /// Nobody has the whole manifest, and the server is about to stop waiting for it. Each process
-    /// reclaims the leases in the pieces that it has.
-    Incomplete,
 }
 
 #[derive(Debug, Default)]
@@ -73,33 +55,18 @@ struct Remaining {
 impl Absent {
     /// Records the response to a heartbeat. Nothing more is reclaimed for a process that is back,
     /// or for which another has finished.
-    pub(crate) fn record_heartbeat(&mut self, reply: &Registered, copies: &Copies) {
-        self.all
-            .retain(|name, work| work.cause != Cause::Awaited || reply.awaited.may_include(name));
-
-        let is_closed = reply.closed != 0;
-        if is_closed && reply.now >= reply.since + micros(UNLISTED_LIMIT - LAST_RESORT) {
-            for (name, _) in &reply.wanted {
-                let manifest = copies.manifest(name);
-                if !manifest.is_empty() && self.salvaged.insert(name.clone()) {
-                    self.add(name, manifest, Cause::Incomplete);
-                }
-            }
-        }
+    pub(crate) fn record_heartbeat(&mut self, reply: &Registered) {
+        self.all.retain(|name, work| !work.is_awaited || reply.awaited.may_include(name));
 
         for (name, manifest) in &reply.absent {
-            self.add(name, manifest, if is_closed { Cause::Awaited } else { Cause::Late });
-        }
-    }
-
-    /// Plans a reclaim, unless the same one is in progress.
-    fn add(&mut self, name: &str, manifest: &str, cause: Cause) {
-        let is_same = |work: &Work| {
-            work.manifest == manifest && (work.cause == cause || work.cause != Cause::Incomplete)
-        };
-        if !self.all.get(name).is_some_and(is_same) {
-            let work = Work { manifest: manifest.to_owned(), cause, remaining: None };
-            self.all.insert(name.to_owned(), work);
+            if self.all.get(name).is_none_or(|work| work.manifest != *manifest) {
+                let work = Work {
+                    manifest: manifest.clone(),
+                    is_awaited: reply.closed != 0,
+                    remaining: None,
+                };
+                self.all.insert(name.clone(), work);
+            }
         }
     }
 
@@ -147,7 +114,8 @@ impl Absent {
     ) -> Vec<Claim> {
         let mut slice = Vec::new();
         self.all.retain(|name, work| {
-            work.remaining = work.remaining.take().or_else(|| read(copies, name, work, now));
+            work.remaining =
+                work.remaining.take().or_else(|| read(copies, name, &work.manifest, now));
             let Some(remaining) = &mut work.remaining else { return false };
 
             remaining.age_to(now, revoked);
@@ -174,16 +142,13 @@ impl Absent {
             remaining.claims.splice(..0, slice);
 
             if remaining.claims.is_empty() {
-                if work.cause != Cause::Incomplete {
-                    let _infallible = writeln!(self.done, "{} {name}", remaining.number);
-                }
+                let _infallible = writeln!(self.done, "{} {name}", remaining.number);
                 self.has_progressed = true;
                 completed.push((name.clone(), remaining.all));
             }
 
             // Rejected leases are tried again only while the server awaits their process.
-            remaining.claims.len()
-                > if work.cause == Cause::Awaited { 0 } else { remaining.rejected }
+            remaining.claims.len() > if work.is_awaited { 0 } else { remaining.rejected }
         });
         completed
     }
@@ -211,17 +176,14 @@ impl Remaining {
 
 /// The leases in a manifest at `now` on the server's clock. `None` if they are not known: pieces
 /// are missing, and the leases may still last.
-fn read(copies: &Copies, name: &str, work: &Work, now: u64) -> Option<Remaining> {
-    let manifest = Manifest::read(&work.manifest)?;
+fn read(copies: &Copies, name: &str, text: &str, now: u64) -> Option<Remaining> {
+    let manifest = Manifest::read(text)?;
     let copy = copies.pieces(name)?;
     let claims = match manifest.pieces.clone() {
         Some(numbers) if copy.has_all(&numbers) => {
             let pieces =
                 copy.from(*numbers.start()).take_while(|(number, _)| numbers.contains(number));
             manifest.claims(pieces.map(|(_, text)| text), now)?
-        }
-        Some(_) if work.cause == Cause::Incomplete => {
-            manifest.claims(copy.from(copy.first()).map(|(_, text)| text), now)?
         }
         Some(_) => manifest.has_expired(now).then(Vec::new)?,
         None => manifest.claims(std::iter::empty(), now)?,

@@ -84,8 +84,8 @@ impl<'a> Manifest<'a> {
         now >= self.written.saturating_add(self.rest)
     }
 
-    /// The leases that still last at `now` on the server's clock. With only some of the manifest's
-    /// `pieces`, the result can lack leases, and include ended ones.
+    /// The leases that still last at `now` on the server's clock. `pieces` must be all of the
+    /// manifest's.
     pub(crate) fn claims<'p>(
         &self,
         pieces: impl Iterator<Item = &'p str>,

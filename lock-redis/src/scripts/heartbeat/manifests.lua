@@ -108,17 +108,24 @@ local function store_manifest(process, manifest, expiry)
 end
 
 -- Stores the pieces that the caller has uploaded for a manifest, and asks for any still missing.
--- Returns whether the server has them all.
+-- Returns the number of the last stored piece if that is not the manifest's last.
 local function sync_pieces(process, manifest)
   local uploads = caller.pieces[process]
   caller.pieces[process] = nil
-  if not (manifest and manifest.has_pieces) then return true end
+  if not (manifest and manifest.has_pieces) then return nil end
 
   local last = update_pieces(process_id(process), manifest.first, uploads)
-  if last < manifest.last then
-    to_upload[#to_upload + 1], to_upload[#to_upload + 2] = process, last
-  end
-  return last >= manifest.last
+  if last >= manifest.last then return nil end
+
+  to_upload[#to_upload + 1], to_upload[#to_upload + 2] = process, last
+  return last
+end
+
+-- Replaces a manifest by a complete one that ends with this piece, and returns that.
+local function truncate_manifest(process, manifest, last)
+  local text = string.gsub(manifest.text, 'x%d+\n', string.format('x%d\n', last), 1)
+  redis.call('HSET', manifests_key, process, text)
+  return parse_manifest(text)
 end
 
 -- A revoked lease may still be in a manifest. Processes copy these ids, so that none reclaims it.

@@ -5,13 +5,13 @@
 --   ends         when the wait for them is expected to end
 --   extend_from  from when leases may be extended, or a false value if that is unknown
 --   due          from when the first of them can be reclaimed for, or nil
---   incomplete   those whose manifests lack pieces
+--   incomplete   a line `<last stored piece> <process>` for each manifest that lacks pieces
 --
 -- If every process examined every absent one, the load would be quadratic. So a survey of many
 -- processes is stored for a second, in a field of `manifests_key` that is deleted if more arrive:
 --
---   extends  `<epoch start> <valid until> <count> <ends> <extend from or 0> <due or 0>`, and a line
---            for each incomplete manifest
+--   extends  `<epoch start> <valid until> <count> <ends> <extend from or 0> <due or 0>`, and the
+--            lines of `incomplete`
 
 -- Every heartbeat examines up to this many processes itself.
 local SAMPLE_SIZE = 5
@@ -36,14 +36,17 @@ local function examine_all(entries, own_manifest, assignment)
 
   for i = 1, #entries, 2 do
     local process = entries[i]
-    local absent = examine(process, entries[i + 1], assignment)
+    local absent = examine(process, entries[i + 1], assignment, is_uploading)
 
-    if absent.ends > now_us or absent.manifest or absent.is_incomplete and is_uploading then
+    if absent.ends > now_us or absent.manifest or absent.last_piece then
       survey.names[#survey.names + 1] = process
       survey.ends = math.max(survey.ends, absent.ends)
       survey.extend_from =
         survey.extend_from and absent.deadline and math.max(survey.extend_from, absent.deadline)
-      if absent.is_incomplete then survey.incomplete[#survey.incomplete + 1] = process end
+    end
+
+    if absent.last_piece then
+      survey.incomplete[#survey.incomplete + 1] = string.format('%d %s', absent.last_piece, process)
     end
 
     if absent.manifest then
@@ -75,8 +78,10 @@ local function load_survey(sample, assignment)
   if due ~= '0' and now_us >= tonumber(due) and assignment.is_available then return nil end
 
   -- Any process may be the only one that has a missing piece.
-  for process in string.gmatch(incomplete, '[^\n]+') do
-    sync_pieces(process, stored_manifest(process))
+  for last, process in string.gmatch(incomplete, '(%d+) ([^\n]+)') do
+    if process ~= caller.name then
+      to_upload[#to_upload + 1], to_upload[#to_upload + 2] = process, tonumber(last)
+    end
   end
 
   local survey = list_awaited(sample)
