@@ -16,7 +16,7 @@ use foldhash::fast::RandomState;
 
 use super::{Guard, Locker, closing::closed_error, core::Core};
 use crate::{
-    Effect, Extension, FencingToken, Leadership, LeaseId, LockKey, Result, Timestamp,
+    Effect, Extension, FencingToken, Leadership, LockKey, Result, Timestamp,
     backend::Grant,
     lease::{End, record::Record},
     mutex::Mutex,
@@ -62,12 +62,6 @@ impl Parked {
 }
 
 impl Claims {
-    /// The leases that elections hold.
-    pub(super) fn ids(&self) -> Vec<LeaseId> {
-        let slots = self.slots();
-        slots.iter().filter_map(|slot| slot.lock().as_ref().map(|claim| claim.id())).collect()
-    }
-
     fn slots(&self) -> Vec<Arc<ClaimSlot>> {
         self.0.lock().slots.iter().filter_map(Weak::upgrade).collect()
     }
@@ -206,11 +200,6 @@ impl Locker {
     /// no such lease, or if it has ended. After an error or a cancellation it stays parked.
     pub(crate) async fn unpark(&self, name: ClaimName) -> Result<Option<Guard>> {
         let core = &self.core;
-        let closed = |key: &LockKey| closed_error(Effect::None).with_key(key);
-        if core.closing.has_begun() {
-            return Err(closed(&name.0));
-        }
-
         let since = core.runtime().now();
         let Some(parked) = core.claims.unpark(&name, since) else { return Ok(None) };
         let token = parked.record.token().unwrap_or(FencingToken::MIN);
@@ -231,7 +220,7 @@ impl Locker {
 
         let grant = Grant { token, ttl, since };
         if !record.accept_grant(&grant, core.runtime().now(), || 0.0, || core.closing.has_begun()) {
-            return Err(closed(key));
+            return Err(closed_error(Effect::None).with_key(key));
         }
         attempt.parked = None;
         core.keeper.granted(record.id(), since);

@@ -254,20 +254,24 @@ async fn claim_on_a_temporary_ends_with_a_shutdown() {
 }
 
 #[tokio::test]
-async fn claim_ends_with_a_shutdown_once_the_guards_are_gone() {
-    let (locker, other, clock) = two_lockers();
-    let election = locker.election("k");
-    assert!(election.claim().await.unwrap());
-    let guard = locker.acquire("work").await.unwrap();
+async fn shutdown_ends_a_claim_when_its_election_is_dropped_or_at_the_timeout() {
+    for is_dropped in [true, false] {
+        let (locker, other, clock) = two_lockers();
+        let election = locker.election("k");
+        assert!(election.claim().await.unwrap());
 
-    let closing = locker.clone();
-    let shutdown = spawn(async move { closing.shutdown(secs(60)).await });
-    clock.advance(secs(40)).await;
-    assert!(election.is_owner() && !other.election("k").claim().await.unwrap());
+        let closing = locker.clone();
+        let shutdown = spawn(async move { closing.shutdown(secs(60)).await });
+        clock.advance(secs(40)).await;
+        assert!(election.is_owner() && !other.election("k").claim().await.unwrap());
+        assert_eq!(election.claim().await.unwrap_err().kind(), ErrorKind::Closed);
 
-    drop(guard);
-    assert!(shutdown.await.unwrap().is_clean());
-    assert!(!election.is_owner() && other.election("k").claim().await.unwrap());
+        let election = (!is_dropped).then_some(election);
+        clock.advance(if is_dropped { ms(1) } else { secs(20) }).await;
+        assert_eq!(shutdown.await.unwrap().is_clean(), is_dropped);
+        assert!(!election.is_some_and(|election| election.is_owner()));
+        assert!(other.election("k").claim().await.unwrap());
+    }
 }
 
 #[tokio::test]

@@ -34,11 +34,13 @@ impl Election {
     /// in the background, and claiming again as the owner returns `true`. Unlike
     /// [`run`](Self::run), this does not cancel your work when the lease is lost.
     ///
-    /// It ends with [`resign_ownership`](Self::resign_ownership), with
-    /// [`Locker::shutdown`](crate::Locker::shutdown), or when `main` returns, so a restarted
-    /// service becomes the owner at once. It also ends when both the election and its locker are
-    /// dropped, if it had lasted a second. Without glibc, a return from `main` ends only such an
-    /// ownership.
+    /// It ends with [`resign_ownership`](Self::resign_ownership), or with its process, so that a
+    /// restarted service becomes the owner at once:
+    ///
+    /// - [`Locker::shutdown`](crate::Locker::shutdown) ends it once the election is dropped, or at
+    ///   its timeout.
+    /// - Dropping both the election and its locker ends it, if it has lasted a second.
+    /// - With glibc, the end of the main thread ends it, if that thread has used a locker.
     ///
     /// Otherwise, dropping the election and all its clones only stops the renewals, since the work
     /// may still be running. That happens before the block of
@@ -143,6 +145,8 @@ impl Election {
     fn claim_boxed(self) -> BoxFuture<'static, Result<bool>> {
         Box::pin(async move {
             let mut claimed_at = self.owner.lock_for_change().await;
+            // During a shutdown, the owner must begin no more work.
+            self.locker.ensure_open(&self.key.clone()?)?;
             if self.is_owner() {
                 return Ok(true);
             }
