@@ -16,11 +16,13 @@ mod waiting;
 
 use std::{
     io::{self, IsTerminal as _},
+    pin::pin,
     time::Duration,
 };
 
 use leasehold::{
-    Effect, Error, Guard, LockKey, Locker, Loss, Release, Runtime, Timestamp, timeout_at,
+    Effect, Error, Guard, LockKey, Locker, Loss, Release, Runtime, ShutdownReport, Timestamp,
+    timeout_at,
 };
 
 use crate::{
@@ -42,6 +44,9 @@ use waiting::{Acquisition, WaitDeadline};
 
 /// How long helpers such as `tee` may take to follow the main process before they are reported.
 const HELPER_GRACE_PERIOD: Duration = Duration::from_millis(500);
+
+/// A sign-off that takes longer than this is waiting for the end of an outage.
+const SIGN_OFF_NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs a command while no other host does.
 pub(crate) async fn run(
@@ -114,7 +119,10 @@ async fn hold(
     let outcome = loop {
         let acquired = tokio::select! {
             biased;
-            signal = signals.next() => break Err(Failure::signalled(signal)),
+            signal = signals.next() => {
+                sign_off_after_signal(&locker, options, &mut signals).await;
+                return Err(Failure::signalled(signal));
+            }
             acquired = acquisition.acquire(&mut outage_timeout) => acquired,
         };
         let guard = match acquired {
@@ -151,6 +159,38 @@ async fn hold(
     let _expires_with_its_ttl =
         timeout_at(runtime.clock(), runtime.now() + EXIT_TIMEOUT, shutdown).await;
     outcome
+}
+
+/// Deregisters a waiting process that is asked to exit. A node drain may have stopped the server
+/// too, so this outlasts an outage as a release does, unless another signal comes.
+async fn sign_off_after_signal(locker: &Locker, options: &LockOptions, signals: &mut Signals) {
+    let runtime = locker.runtime();
+    let timeout = options.release_wait.min(options.config.ttl().get());
+    let mut shutdown = pin!(locker.shutdown(timeout));
+
+    let prompt = timeout_at(runtime.clock(), runtime.now() + SIGN_OFF_NOTICE_DELAY, &mut shutdown);
+    let report = match prompt.await {
+        Some(report) => report,
+        None => {
+            print_stderr(format_args!(
+                "waiting up to {} to sign off from the server; another signal ends this wait",
+                show::duration(timeout)
+            ));
+            tokio::select! {
+                report = shutdown => report,
+                _ = signals.next() => return,
+            }
+        }
+    };
+    report_sign_off(&report);
+}
+
+fn report_sign_off(report: &ShutdownReport) {
+    if let Some(error) = &report.sign_off_error {
+        print_stderr(format_args!(
+            "not signed off, so the server may pause new locks after a restart: {error}"
+        ));
+    }
 }
 
 /// The outcome of one run of the command under a lease.
@@ -275,18 +315,23 @@ async fn deregister(
         ));
     }
 
-    let (confirmed, signal) = tokio::select! {
+    let (report, signal) = tokio::select! {
         biased;
-        report = locker.shutdown(timeout) => (report.unconfirmed == 0, None),
-        signal = signals.next(), if !timeout.is_zero() => (false, Some(signal)),
+        report = locker.shutdown(timeout) => (Some(report), None),
+        signal = signals.next(), if !timeout.is_zero() => (None, Some(signal)),
     };
+    // The line about an unconfirmed release also explains the failed sign-off.
+    let confirmed = report.filter(|report| report.unconfirmed == 0);
+    if let Some(report) = &confirmed {
+        report_sign_off(report);
+    }
 
     match released {
         Ok(Release::Released) => {}
         Ok(Release::NotHeld) => print_stderr(format_args!(
             "the lock on `{key}` was lost before the command ended: another holder may have run at the same time"
         )),
-        Err(error) if error.is_retryable() && confirmed => {}
+        Err(error) if error.is_retryable() && confirmed.is_some() => {}
         Err(error) => {
             let state = match left().as_secs() {
                 0 => "was left to expire".to_owned(),

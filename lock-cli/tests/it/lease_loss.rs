@@ -214,6 +214,38 @@ fn job_that_exits_during_a_restart_releases_and_deregisters() {
 }
 
 #[test]
+fn waiter_that_is_stopped_in_an_outage_signs_off_or_says_so() {
+    for server_returns in [true, false] {
+        let mut env = TestEnv::new();
+        let start = |env: &TestEnv, args: &[&str]| {
+            env.spawn_with(&[&["run"], args].concat(), |command| {
+                command.env_remove("LEASEHOLD_REDIS_QUARANTINE");
+            })
+        };
+        let hold = start(&env, &["--min-hold", "1h", "k", "true"]);
+        assert_eq!(hold.wait().status, 0);
+        let server_wait = if server_returns { "60" } else { "3" };
+        let waiter = start(&env, &["--server-wait", server_wait, "k", "true"]);
+        until("the waiter is registered", || env.server.command(&["ZCARD", "lh:here"]).int() == 1);
+
+        env.server.command(&["SAVE"]);
+        env.server.kill();
+        waiter.signal("TERM");
+        until("the wait is explained", || waiter.stderr().contains("to sign off from the server"));
+        if server_returns {
+            env.server.start_again();
+        }
+
+        let output = waiter.wait();
+        assert_eq!(output.status, 143, "{output:?}");
+        assert_eq!(output.stderr.contains("not signed off"), !server_returns, "{output:?}");
+        if server_returns {
+            assert_eq!(env.server.command(&["EXISTS", "lh:here", "lh:awaited"]).int(), 0);
+        }
+    }
+}
+
+#[test]
 fn wait_limit_applies_while_server_is_paused_or_down() {
     let mut env = TestEnv::new();
     let assert_times_out = |env: &TestEnv| {
