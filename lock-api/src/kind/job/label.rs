@@ -18,19 +18,16 @@ const END_OF_DATES: Duration = Duration::from_secs(253_402_300_800);
 /// How far a period has come, in ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Event {
-    /// A host was waiting for the period, so no earlier run stands for it, or for a later one.
-    Awaited,
-    /// The period's only run is about to begin.
+    /// The period's run is about to begin.
     Begun,
     Succeeded,
 }
 
 impl Event {
-    const ALL: [Self; 3] = [Self::Awaited, Self::Begun, Self::Succeeded];
+    const ALL: [Self; 2] = [Self::Begun, Self::Succeeded];
 
     const fn name(self) -> &'static str {
         match self {
-            Self::Awaited => "awaited",
             Self::Begun => "begun",
             Self::Succeeded => "succeeded",
         }
@@ -43,8 +40,7 @@ pub(super) struct Entry {
     pub(super) event: Event,
     pub(super) start: Duration,
     pub(super) next_start: Duration,
-    /// For a run, the first start of its *series*, in which each period has had one. For an awaited
-    /// period, the start of the other schedule's last run before the wait.
+    /// The first start of the run's *series*, in which each period has had one.
     pub(super) since: Duration,
 }
 

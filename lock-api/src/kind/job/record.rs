@@ -8,7 +8,7 @@
 //!
 //! A new loop begins with the current period, so a deployment with another schedule would repeat
 //! the run that the old hosts have just made. That run stands for the period instead. It never
-//! stands for a start that a host of the new schedule has waited for.
+//! stands for a later period, or for one whose own run has begun.
 
 use std::{fmt, time::Duration};
 
@@ -55,7 +55,7 @@ impl fmt::Display for Cover {
     }
 }
 
-/// The record, from the view of one period. Runs are added to it only under the job's lock.
+/// The record, from the view of one period. Entries are added to it only under the job's lock.
 pub(super) struct Record {
     job: Settings,
     period: Period,
@@ -86,39 +86,35 @@ impl Record {
     /// Returns a run that stands for this period. A run of another schedule must have reached the
     /// event `done`, and is then kept in the record for the hosts that start later in the period.
     pub(super) async fn find_cover(&mut self, done: Event) -> Result<Option<Cover>> {
-        self.read().await?;
+        let leases = self.storage.leases().await?;
+        self.entries =
+            leases.iter().filter_map(|lease| Entry::parse(lease.holder.label()?)).collect();
+
         let cover = self
-            .runs()
+            .entries
+            .iter()
             .filter_map(|&run| Some(Cover { run, reason: self.reason_to_skip(&run, done)? }))
             .max_by_key(|cover| (cover.reason == Reason::OtherClock, cover.run.event));
 
         // The entry of a shorter period would expire too early. A mark can't replace it, since that
         // would also stop a host which has waited for this start.
         if let Some(Cover { run, reason: Reason::OtherSchedule }) = cover {
-            self.store_until(run, self.period.end).await?;
+            let left = self.period.end.saturating_sub(self.job.wall_time());
+            self.expect_stored(self.storage.set(&run.label(), left.min(MAX_PERIOD)).await?)?;
         }
         Ok(cover)
     }
 
-    /// Records that this host is waiting for the period, if a run of another schedule could stand
-    /// for it or a later one. A restart across that start would otherwise look like the deployment.
-    pub(super) async fn add_awaited(&mut self) -> Result<()> {
-        self.read().await?;
-        let Period { start, next_start, .. } = self.period;
-        let reach = |run: &Entry| run.start + run.interval() / 2;
-        let substitutes =
-            || self.runs().filter(|run| start <= reach(run) && self.may_substitute(run));
-
-        let since = substitutes().map(|run| run.start).max();
-        let Some((since, until)) = since.zip(substitutes().map(reach).max()) else { return Ok(()) };
-        let entry = Entry { event: Event::Awaited, start, next_start, since };
-        self.store_until(entry, until.saturating_add(self.job.period)).await
+    /// Whether a run of another schedule may stand for this period, for a host that starts in it.
+    pub(super) fn has_substitute(&self) -> bool {
+        self.entries.iter().any(|run| self.is_substitute(run))
     }
 
     /// Records this period's run, which continues the series of the period before it.
     pub(super) async fn add_run(&self, event: Event) -> Result<()> {
         let Period { start, next_start, .. } = self.period;
-        let series = self.runs().filter(|run| run.next_start == start || run.start == start);
+        let series =
+            self.entries.iter().filter(|run| run.next_start == start || run.start == start);
         let since = series.map(|run| run.since).min().unwrap_or(start);
         let entry = Entry { event, start, next_start, since };
 
@@ -140,42 +136,21 @@ impl Record {
             // a shorter period expires before this period is over.
             (run.next_start..next_start).contains(&self.job.wall_time())
         } else {
-            let is_close = start <= run.start + run.interval().min(next_start - start) / 2;
-            self.predates_loop && is_close && self.may_substitute(run)
+            self.predates_loop && self.is_substitute(run)
         };
         (stands_for_period && run.event >= done).then_some(Reason::OtherSchedule)
     }
 
-    /// Whether the run is of another schedule, and no host has waited for this one since. A wait
-    /// before the run doesn't count, since this schedule was then replaced, and is now restored.
-    fn may_substitute(&self, run: &Entry) -> bool {
-        let is_later_wait = |entry: &Entry| {
-            entry.event == Event::Awaited
-                && run.start <= entry.since
-                && entry.start <= self.period.start
-                && self.is_own_start(entry.start)
-        };
-        !self.is_own_start(run.start) && !self.entries.iter().any(is_later_wait)
+    /// Whether the run is of another schedule and close to this period, whose own has not begun.
+    fn is_substitute(&self, run: &Entry) -> bool {
+        let Period { start, next_start, .. } = self.period;
+        let is_close = start <= run.start + run.interval().min(next_start - start) / 2;
+        let is_own_run = |entry: &Entry| entry.start == start && entry.next_start == next_start;
+        is_close && !self.is_own_start(run.start) && !self.entries.iter().any(is_own_run)
     }
 
     fn is_own_start(&self, instant: Duration) -> bool {
         self.job.period_from(instant).is_ok_and(|period| period.start == instant)
-    }
-
-    fn runs(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(|entry| entry.event != Event::Awaited)
-    }
-
-    async fn read(&mut self) -> Result<()> {
-        let leases = self.storage.leases().await?;
-        self.entries =
-            leases.iter().filter_map(|lease| Entry::parse(lease.holder.label()?)).collect();
-        Ok(())
-    }
-
-    async fn store_until(&self, entry: Entry, instant: Duration) -> Result<()> {
-        let left = instant.saturating_sub(self.job.wall_time());
-        self.expect_stored(self.storage.set(&entry.label(), left.min(MAX_PERIOD)).await?)
     }
 
     fn expect_stored(&self, found: Found) -> Result<()> {

@@ -130,6 +130,11 @@ impl Slot {
         unless(self.job.stopped(), pin!(record.find_cover(done))).await?
     }
 
+    /// As [`Record::has_substitute`].
+    pub(super) fn has_substitute(&self) -> bool {
+        self.record.as_ref().is_some_and(Record::has_substitute)
+    }
+
     pub(super) async fn add_to_record(&self, event: Event) -> Result<()> {
         let Some(record) = &self.record else { return Ok(()) };
         record.add_run(event).await

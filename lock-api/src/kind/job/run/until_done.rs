@@ -1,7 +1,7 @@
 //! The mode of [`Job::until_done`](crate::Job::until_done). The mark is set after the work has
 //! succeeded, so any host retries a run that fails or is interrupted.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::{ops::ControlFlow, pin::pin, time::Duration};
 
 use async_trait::async_trait;
 
@@ -12,6 +12,7 @@ use crate::{
         label::Event,
         mark::{Found, Mark, mark_is_held},
     },
+    locker::unless,
     observe,
 };
 
@@ -30,6 +31,11 @@ impl Mode for UntilDone {
             Found::Nothing => {
                 if let Some(cover) = slot.find_cover(Event::Succeeded).await? {
                     return Ok(Decision::Covered(cover));
+                }
+
+                // Without this entry, a restarted host would skip the period instead of retrying.
+                if slot.has_substitute() && !slot.is_over() {
+                    unless(slot.job.stopped(), pin!(slot.add_to_record(Event::Begun))).await??;
                 }
                 slot.ensure_in_time()?;
                 Ok(Decision::Work(lock.clone()))

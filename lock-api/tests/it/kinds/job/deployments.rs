@@ -1,7 +1,7 @@
 //! Tests the rules for schedule changes on generated sequences of deployments.
 //!
 //! Hosts with two schedules come and go, which includes restarts, downtime, rolling deployments and
-//! rollbacks. Starts are at even minutes, and hosts begin and end at odd ones.
+//! rollbacks. A host begins exactly on the minute, as starts do, and ends just after one.
 
 use leasehold::Job;
 use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed};
@@ -40,12 +40,12 @@ fn schedule() -> impl Strategy<Value = Schedule> {
 
 /// Each host ends up to 8 minutes before or after the next one begins.
 fn hosts() -> impl Strategy<Value = Vec<Host>> {
-    vec((0..2_usize, 1..12_i64, -4..=4_i64), 2..10).prop_map(|steps| {
+    vec((0..2_usize, 1..24_i64, -8..=8_i64), 2..10).prop_map(|steps| {
         let mut next_begin = 1;
         let host = |(version, turn, overlap): (usize, i64, i64)| {
             let begin = next_begin;
-            next_begin += turn * 2;
-            Host { version, begin, end: begin + (turn + overlap).max(1) * 2 }
+            next_begin += turn;
+            Host { version, begin, end: begin + (turn + overlap).max(0) }
         };
         steps.into_iter().map(host).collect()
     })
@@ -65,54 +65,55 @@ impl History {
         let timeline = Timeline::new(mode);
         let mut running = Vec::new();
         for minute in 0..=hosts.iter().map(|host| host.end).max().unwrap() {
-            timeline.wait_until(minute).await;
-            running.retain(|(end, _)| *end > minute);
+            timeline.wait_for_start_of(minute).await;
             if let Some(host) = hosts.iter().find(|host| host.begin == minute) {
                 running.push((host.end, timeline.start(schedules[host.version])));
             }
+
+            timeline.wait_until(minute).await;
+            running.retain(|(end, _)| *end > minute);
         }
         Self { schedules, hosts, runs: timeline.take_runs() }
     }
 
     fn assert_future_starts_run_once(&self, host: Host) {
         let schedule = self.schedules[host.version];
-        for start in (host.begin..host.end).filter(|minute| has_start(schedule, *minute)) {
+        for start in (host.begin..=host.end).filter(|minute| has_start(schedule, *minute)) {
             let on_time = self.runs.iter().filter(|run| **run == (start, start));
             assert_eq!(on_time.count(), 1, "{host:?} at {start}: {self:?}");
         }
     }
 
-    /// Checks the period in which the host begins.
+    /// Checks the period in which the host begins, unless that starts at the same instant.
     fn assert_current_period_is_neither_repeated_nor_lost(&self, host: Host) {
         let [own, other] = [host.version, 1 - host.version].map(|index| self.schedules[index]);
-        let mut window = host.begin - own.window()..host.begin;
-        let Some(start) = window.rfind(|minute| has_start(own, *minute)) else { return };
+        let mut window = host.begin + 1 - own.window()..=host.begin;
+        let start = window.rfind(|minute| has_start(own, *minute));
+        let Some(start) = start.filter(|start| *start < host.begin) else { return };
 
-        let earlier_runs = || self.runs.iter().copied().filter(|(_, began)| *began < host.begin);
-        let earlier_hosts = || {
-            self.hosts.iter().filter(|peer| peer.version == host.version && peer.begin < host.begin)
-        };
-        let has_run = earlier_runs().any(|(run, _)| run == start);
-        let is_settled = earlier_hosts().any(|peer| peer.end > start);
+        // An earlier host of this schedule has run the period, or has skipped it.
+        let is_settled = (self.hosts.iter()).any(|peer| {
+            peer.version == host.version && peer.begin < host.begin && peer.end >= start
+        });
 
-        // These runs of the other schedule are later, or at most half a period earlier.
+        // These runs had the same start, or one of the other schedule that is later, or at most
+        // half a period earlier.
         let is_close = |run| start <= run + interval(other, run).min(interval(own, start)) / 2;
-        let close_runs =
-            || earlier_runs().filter(|&(run, _)| !has_start(own, run) && is_close(run));
-        let waiting_hosts = || earlier_hosts().filter(|peer| peer.begin < start);
+        let stands_for_period = |run| run == start || (!has_start(own, run) && is_close(run));
+        let mut covers = self.runs.iter().filter(|&&(run, began)| {
+            stands_for_period(run) && began <= host.begin && (run, began) != (start, host.begin)
+        });
 
         // The record keeps a run until one interval after its next start.
         let is_recorded =
             |run| !has_start(other, run) || host.begin < run + 2 * interval(other, run);
-        let would_repeat = (has_run && is_recorded(start))
-            || close_runs()
-                .any(|(run, _)| is_recorded(run) && waiting_hosts().all(|peer| peer.end < run));
-        let is_due = close_runs().all(|(_, began)| waiting_hosts().any(|peer| peer.begin > began));
+        let is_due = covers.clone().next().is_none();
+        let would_repeat = covers.any(|&(run, began)| began < host.begin && is_recorded(run));
 
         let runs_now = self.runs.contains(&(start, host.begin));
         if is_settled || would_repeat {
             assert!(!runs_now, "{host:?} repeats a run with {start}: {self:?}");
-        } else if is_due && !has_run {
+        } else if is_due {
             assert!(runs_now, "{host:?} loses {start}: {self:?}");
         }
     }

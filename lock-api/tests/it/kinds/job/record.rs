@@ -45,7 +45,6 @@ async fn stored_format_is_stable_and_old_entries_expire() {
         entry("succeeded", [50, 60, 0]),
         // The new host keeps the run that stands for its period, which began at 44.
         entry("succeeded", [50, 60, 0]),
-        entry("awaited", [54, 64, 50]),
     ];
     assert_eq!(labels, expected);
 }
@@ -57,7 +56,6 @@ fn labels_of_marks_and_entries_are_described_in_words() {
         ("job-mark 5 100-200ms", Some("job mark")),
         (&entry("begun", [HOUR, DAY, 0]), Some("run of 2027-01-01T01:00:00Z begun")),
         (&entry("succeeded", [0, DAY, 0]), Some("run of 2027-01-01T00:00:00Z succeeded")),
-        (&entry("awaited", [0, DAY, 0]), Some("run of 2027-01-01T00:00:00Z awaited")),
         (&entry("unknown", [0, DAY, 0]), Some("job record")),
         (&format!("job-record begun {} 0 0", u64::MAX), Some("job record")),
         ("job-marketing", None),
@@ -69,7 +67,7 @@ fn labels_of_marks_and_entries_are_described_in_words() {
 
 #[tokio::test(start_paused = true)]
 async fn until_done_yields_only_to_a_success() {
-    let cases = [("succeeded", 0), ("begun", 1), ("awaited", 1), ("unknown", 1)];
+    let cases = [("succeeded", 0), ("begun", 1), ("unknown", 1)];
     for (event, runs) in cases {
         let timeline = Timeline::new(Job::until_done);
         leave_hold(&timeline, KEY, &entry(event, [-HOUR, DAY - HOUR, -HOUR])).await;
@@ -82,19 +80,21 @@ async fn until_done_yields_only_to_a_success() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restarts_add_no_entries_while_a_start_is_awaited() {
-    let timeline = Timeline::new(at_most_once);
-    let locker = Locker::new(timeline.server.clone());
-    let daily = |starts| Schedule::Calendar { starts, cycle: DAY, window: 1 };
+async fn until_done_records_one_beginning_for_a_schedule_change() {
+    let timeline = Timeline::new(Job::until_done);
+    let old_host = timeline.start(every(10));
+    timeline.wait_until(1).await;
+    drop(old_host);
 
-    // The two entries of a run are enough until the schedule changes.
-    for (schedule, from, entries) in [(daily(&[0]), 0, 2), (daily(&[HOUR]), 10, 3)] {
-        for minute in from..from + 10 {
-            let _host = timeline.start(schedule);
-            timeline.wait_until(minute + 1).await;
-        }
-        assert_eq!(locker.inspect(KEY).await.unwrap().leases.len(), entries);
-    }
+    // The periods from minutes 2 and 12 both fail many times.
+    let failing = timeline.start(Schedule::Every { period: 10, offset: 2 });
+    failing.break_work();
+    timeline.wait_until(15).await;
+
+    let leases = Locker::new(timeline.server.clone()).inspect(KEY).await.unwrap().leases;
+    let labels = leases.iter().filter_map(|lease| lease.holder.label());
+    let beginnings: Vec<_> = labels.filter(|label| label.contains("begun")).collect();
+    assert_eq!(beginnings, [entry("begun", [2, 12, 2])]);
 }
 
 /// Earlier releases set marks, but keep no record.

@@ -7,7 +7,9 @@ use leasehold_test_servers::Log;
 
 use super::{
     MODES,
-    timeline::{DAY, HOUR, SKIP_WARNING, Schedule, Timeline, daily_at, every, minutes, unix_time},
+    timeline::{
+        DAY, HOUR, Host, SKIP_WARNING, Schedule, Timeline, daily_at, every, minutes, unix_time,
+    },
 };
 
 const fn nightly(starts: &'static [i64]) -> Schedule {
@@ -141,57 +143,57 @@ async fn rollback_repeats_no_run_and_skips_no_future_start() {
     }
 }
 
-/// The new host can't read the record for its first five minutes.
 #[tokio::test(start_paused = true)]
-async fn restart_across_the_first_new_start_does_not_skip_it() {
+async fn second_deployment_after_a_rollback_repeats_no_run() {
     for mode in MODES {
-        for new in [daily_at(2 * HOUR), nightly(&[2 * HOUR])] {
-            let timeline = Timeline::new(mode);
-            let old_host = timeline.start(daily_at(0));
-            timeline.wait_until(HOUR).await;
-            drop(old_host);
+        let timeline = Timeline::new(mode);
+        timeline.wait_until(3 * HOUR).await;
 
-            let host = timeline.start(new);
-            host.faults.inspect_hangs.store(true, SeqCst);
-            timeline.wait_until(HOUR + 5).await;
-            host.faults.inspect_hangs.store(false, SeqCst);
-            timeline.wait_until(2 * HOUR - 1).await;
-            drop(host);
-
-            timeline.wait_until(2 * HOUR + 1).await;
-            let _restarted = timeline.start(new);
-            timeline.wait_until(3 * HOUR).await;
-            assert_eq!(timeline.take_runs(), [(0, 0), (2 * HOUR, 2 * HOUR + 1)], "{new:?}");
+        // The first deployment is at 03:30, the rollback at 03:35, and the second one at 10:00.
+        for (start, end) in [(180, 210), (240, 215), (180, 10 * HOUR), (240, DAY + 240)] {
+            let _host = timeline.start(daily_at(start));
+            timeline.wait_until(end).await;
         }
+        assert_eq!(timeline.take_starts(), [180, DAY + 240]);
     }
 }
 
-/// The old run is close only to the second start, since the first has a short period.
+/// Runs a job at midnight, and moves its start to 02:00 an hour later. Returns the new host.
+async fn move_to_two_o_clock(timeline: &Timeline) -> Host {
+    let old_host = timeline.start(daily_at(0));
+    timeline.wait_until(HOUR).await;
+    drop(old_host);
+    assert_eq!(timeline.take_starts(), [0]);
+    timeline.start(daily_at(2 * HOUR))
+}
+
 #[tokio::test(start_paused = true)]
-async fn downtime_across_two_new_starts_does_not_skip_the_second() {
+async fn restart_across_the_first_new_start_counts_as_the_deployment() {
     for mode in MODES {
         let timeline = Timeline::new(mode);
-        let new = nightly(&[HOUR, HOUR + 5]);
-        for (schedule, end) in [(daily_at(0), 10), (new, 20)] {
-            let _host = timeline.start(schedule);
-            timeline.wait_until(end).await;
-        }
+        let host = move_to_two_o_clock(&timeline).await;
+        timeline.wait_until(2 * HOUR - 1).await;
+        drop(host);
 
-        timeline.wait_until(2 * HOUR).await;
-        let _restarted = timeline.start(new);
+        let log = Log::start();
+        timeline.wait_until(2 * HOUR + 1).await;
+        let restarted = timeline.start(daily_at(2 * HOUR));
         timeline.wait_until(3 * HOUR).await;
-        assert_eq!(timeline.take_starts(), [0, HOUR + 5]);
+        assert_eq!((timeline.take_runs(), log.count(SKIP_WARNING)), (vec![], 1));
+
+        // This is the manual's remedy.
+        Locker::new(timeline.server.clone()).revoke("report:job-record").await.unwrap();
+        drop(restarted);
+        let _restarted = timeline.start(daily_at(2 * HOUR));
+        timeline.wait_until(4 * HOUR).await;
+        assert_eq!(timeline.take_runs(), [(2 * HOUR, 3 * HOUR)]);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn until_done_retries_the_first_new_start_after_a_restart() {
     let timeline = Timeline::new(Job::until_done);
-    let old_host = timeline.start(daily_at(0));
-    timeline.wait_until(HOUR).await;
-    drop(old_host);
-
-    let failing = timeline.start(daily_at(2 * HOUR));
+    let failing = move_to_two_o_clock(&timeline).await;
     failing.break_work();
     timeline.wait_until(2 * HOUR + 1).await;
     drop(failing);
@@ -202,8 +204,23 @@ async fn until_done_retries_the_first_new_start_after_a_restart() {
     assert_eq!(timeline.take_starts(), [2 * HOUR]);
 }
 
-/// The old schedule runs after the first new host has begun, so the second one takes itself for
-/// the deployment. The first host is delayed until then.
+#[tokio::test(start_paused = true)]
+async fn revoked_mark_lets_the_first_new_start_run_again() {
+    for mode in MODES {
+        let timeline = Timeline::new(mode);
+        let host = move_to_two_o_clock(&timeline).await;
+        timeline.wait_until(3 * HOUR).await;
+        drop(host);
+
+        let mark = format!("report:{}", unix_time(2 * HOUR));
+        Locker::new(timeline.server.clone()).revoke(mark).await.unwrap();
+        let _restarted = timeline.start(daily_at(2 * HOUR));
+        timeline.wait_until(4 * HOUR).await;
+        assert_eq!(timeline.take_starts(), [2 * HOUR; 2]);
+    }
+}
+
+/// The host that has waited for the start is delayed until another one has begun, and skipped it.
 #[tokio::test(start_paused = true)]
 async fn skip_by_a_new_host_does_not_stop_one_that_has_waited() {
     for mode in MODES {
@@ -241,22 +258,6 @@ async fn once_depends_only_on_its_id_after_a_schedule_change() {
             let outcome = job.once(&unix_time(start).to_string(), async |_| Ok::<_, u8>(())).await;
             assert_eq!(outcome.unwrap(), expected);
         }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn revoked_record_lets_a_restarted_host_run_a_skipped_period() {
-    for mode in MODES {
-        let timeline = Timeline::new(mode);
-        for start in [0, HOUR] {
-            let _host = timeline.start(daily_at(start));
-            timeline.wait_until(start + 2 * HOUR).await;
-        }
-
-        Locker::new(timeline.server.clone()).revoke("report:job-record").await.unwrap();
-        let _restarted = timeline.start(daily_at(HOUR));
-        timeline.wait_until(4 * HOUR).await;
-        assert_eq!(timeline.take_runs(), [(0, 0), (HOUR, 3 * HOUR)]);
     }
 }
 

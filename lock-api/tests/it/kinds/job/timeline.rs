@@ -162,6 +162,11 @@ impl Timeline {
         Host { faults, clock, work_fails, task }
     }
 
+    /// Waits for the very instant at which this minute begins.
+    pub(super) async fn wait_for_start_of(&self, minute: i64) {
+        tokio::time::sleep_until(self.began + minutes(minute)).await;
+    }
+
     /// Waits until one second into this minute, so that the runs which are due have happened.
     pub(super) async fn wait_until(&self, minute: i64) {
         tokio::time::sleep_until(self.began + minutes(minute) + secs(1)).await;
