@@ -73,6 +73,26 @@ async fn lease_survives_a_short_outage_and_is_unconfirmed_after_a_long_one() {
 }
 
 #[tokio::test]
+async fn expiring_precedes_an_unconfirmed_loss_in_each_outage() {
+    let (locker, faults, clock) = limited_locker().await;
+    let guard = locker.lock("k").ttl(DAY).await.unwrap();
+
+    for _ in 0..2 {
+        let expiring = tokio::spawn(guard.expiring());
+        clock.advance(LIMIT * 2).await;
+        faults.drop_requests(true);
+        clock.advance(LIMIT / 2).await;
+        assert!(!expiring.is_finished());
+
+        clock.advance(LIMIT / 4).await;
+        assert!(expiring.is_finished() && guard.is_valid());
+
+        faults.drop_requests(false);
+        clock.advance(secs(5)).await;
+    }
+}
+
+#[tokio::test]
 async fn frozen_holder_is_not_revived_by_a_change_of_the_limit() {
     for limit in [None, Some(DAY)] {
         let (locker, faults, clock) = limited_locker().await;
