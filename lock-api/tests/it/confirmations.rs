@@ -93,6 +93,24 @@ async fn expiring_precedes_an_unconfirmed_loss_in_each_outage() {
 }
 
 #[tokio::test]
+async fn shutdown_retries_the_release_of_an_unconfirmed_lease() {
+    let (locker, faults, clock) = limited_locker().await;
+    let guard = locker.lock("k").ttl(DAY).await.unwrap();
+    faults.drop_requests(true);
+    clock.advance(LIMIT).await;
+    assert_eq!(guard.loss(), Some(Loss::Unconfirmed));
+
+    drop(guard);
+    let outage = async {
+        clock.advance(secs(30)).await;
+        faults.drop_requests(false);
+        clock.advance(secs(30)).await;
+    };
+    let (report, ()) = tokio::join!(locker.shutdown(secs(60)), outage);
+    assert!(report.is_clean(), "{report:?}");
+}
+
+#[tokio::test]
 async fn frozen_holder_is_not_revived_by_a_change_of_the_limit() {
     for limit in [None, Some(DAY)] {
         let (locker, faults, clock) = limited_locker().await;

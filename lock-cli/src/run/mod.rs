@@ -21,8 +21,8 @@ use std::{
 };
 
 use leasehold::{
-    Effect, Error, Guard, LockKey, Locker, Loss, Release, Runtime, ShutdownReport, Timestamp,
-    timeout_at,
+    __internal::locked_until, Effect, Error, Guard, LockKey, Locker, Loss, Release, Runtime,
+    ShutdownReport, Timestamp, timeout_at,
 };
 
 use crate::{
@@ -47,6 +47,9 @@ const HELPER_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// A sign-off that takes longer than this is waiting for the end of an outage.
 const SIGN_OFF_NOTICE_DELAY: Duration = Duration::from_secs(2);
+
+/// A lost lease that locks its key for longer than this is worth delaying the exit for its release.
+const LONG_LOCK: Duration = Duration::from_mins(1);
 
 /// Runs a command while no other host does.
 pub(crate) async fn run(
@@ -145,9 +148,7 @@ async fn hold(
         }
 
         match run_under_lease(&acquisition, guard, program, descriptor.take(), &mut signals).await {
-            Ok(RunOutcome::Lost { line, signalled: false }) if options.reacquire => {
-                print_stderr(line);
-            }
+            Ok(RunOutcome::Lost { line, campaigns_again: true }) => print_stderr(line),
             Ok(RunOutcome::Lost { line, .. }) => break Err(Failure::new(status::LOST, line)),
             Ok(RunOutcome::Exited(outcome)) => return outcome,
             Err(failure) => break Err(failure),
@@ -195,11 +196,11 @@ fn report_sign_off(report: &ShutdownReport) {
 
 /// The outcome of one run of the command under a lease.
 enum RunOutcome {
-    /// The command exited and the locker is shut down. Contains the result of the whole program.
+    /// The command has ended and the locker is shut down. Contains the result of the whole program.
     Exited(Result<u8, Failure>),
-    /// The lease was lost, so the command was terminated. `signalled` is set if a signal had also
-    /// asked it to exit.
-    Lost { line: String, signalled: bool },
+    /// The lease was lost, so the command was terminated. `elect` campaigns again, unless a signal
+    /// had also asked it to exit.
+    Lost { line: String, campaigns_again: bool },
 }
 
 /// Runs the command while the lease is valid, and then releases the lease. Nothing is printed
@@ -235,7 +236,7 @@ async fn run_under_lease(
     };
 
     let held = runtime.now().since(acquired_at);
-    let valid_until = guard.valid_until();
+    let locked_until = locked_until(&guard);
     let released = guard.release().await;
     drop(buffered_warnings);
 
@@ -259,7 +260,7 @@ async fn run_under_lease(
             let status = status::of(status);
             let cause = exit_signal.filter(|signal| signal.has_caused(status));
 
-            let interrupted_by = deregister(locker, released, valid_until, options, signals).await;
+            let interrupted_by = deregister(locker, released, locked_until, options, signals).await;
             let result = match interrupted_by.or(ctrl_c).or(cause.map(|signal| signal.number())) {
                 Some(signal) => Err(Failure::signalled(signal)),
                 None => Ok(status),
@@ -285,12 +286,24 @@ async fn run_under_lease(
             let line =
                 format!("the lock on `{key}` was lost, and the command was stopped{rest}: {why}");
             let signalled = exit_signal.is_some_and(|signal| !signal.may_be_reload());
-            Ok(RunOutcome::Lost { line, signalled })
+            let campaigns_again = options.reacquire && !signalled;
+
+            // A lease that was about to expire has at most `kill_after` left.
+            let stays_locked = released.is_err()
+                && locked_until.since(runtime.now()) > LONG_LOCK.max(options.kill_after);
+            if campaigns_again || !stays_locked {
+                return Ok(RunOutcome::Lost { line, campaigns_again });
+            }
+
+            print_stderr(line);
+            let signal = deregister(locker, released, locked_until, options, signals).await;
+            let failure = signal.map_or_else(|| Failure::silent(status::LOST), Failure::signalled);
+            Ok(RunOutcome::Exited(Err(failure)))
         }
     }
 }
 
-/// Deregisters this process after its command has exited.
+/// Deregisters this process after its command has ended.
 ///
 /// A failed release is first retried for as long as the lease lasts. Otherwise a restarting server
 /// would treat this process as a crashed holder, and make all others wait for it. Returns the
@@ -298,12 +311,12 @@ async fn run_under_lease(
 async fn deregister(
     locker: &Locker,
     released: leasehold::Result<Release>,
-    valid_until: Timestamp,
+    locked_until: Timestamp,
     options: &LockOptions,
     signals: &mut Signals,
 ) -> Option<i32> {
     let key = &options.key;
-    let left = || valid_until.since(locker.runtime().now());
+    let left = || locked_until.since(locker.runtime().now());
     let timeout = match &released {
         Err(error) if error.is_retryable() => options.release_wait.min(left()),
         Ok(_) | Err(_) => Duration::ZERO,
@@ -338,6 +351,13 @@ async fn deregister(
                 seconds => format!("may stay locked for another {seconds}s"),
             };
             print_stderr(format_args!("`{key}` {state}, since the server did not answer: {error}"));
+            if left() > LONG_LOCK {
+                print_stderr(format_args!(
+                    "if `leasehold inspect` shows that only {} holds `{key}`, `leasehold revoke` \
+                     frees it, and ends any minimum hold",
+                    options.config.holder()
+                ));
+            }
         }
     }
     signal

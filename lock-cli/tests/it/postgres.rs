@@ -66,6 +66,48 @@ fn pause_for_long_ttls_is_an_outage_only_for_a_run_with_one() {
 }
 
 #[test]
+#[cfg(feature = "__slow_tests")]
+fn unconfirmed_run_stops_gracefully_and_retries_its_release() {
+    let env = TestEnv::new();
+    let mut server = PostgresServer::start();
+    server.sql(&env.run(&["schema"]).stdout);
+    let url = server.url();
+    let spawn = |args: &[&str]| env.spawn_with(args, use_postgres(&url));
+    assert_eq!(spawn(&["run", "first", "true"]).wait().status, 0);
+    // The server has had a standby, and its limit is 8 s instead of five minutes.
+    server.sql(
+        r#"CREATE OR REPLACE FUNCTION leasehold.max_ttl_wait() RETURNS bigint LANGUAGE sql
+            AS 'SELECT 8000000::bigint';
+        UPDATE leasehold.meta SET failover_wait = '1s', timeline = leasehold.origin()
+            || (leasehold.history(timeline) || '{"had_standby": true}')::text"#,
+    );
+
+    let hold = |key: &str, flags: &[&str], on_sigterm: &str| {
+        let script = format!("trap '{on_sigterm}' TERM; echo > {key}; while :; do sleep 0.1; done");
+        spawn(&[&["run", "--ttl", "24h", "-k", "20"], flags, &[key, "-c", &script]].concat())
+    };
+    let graceful = hold("graceful", &["--server-wait", "3"], "echo stopping; exit");
+    let killed = hold("killed", &["--verbose"], "");
+    env.wait_for_line("graceful");
+    env.wait_for_line("killed");
+
+    server.stop();
+    let graceful = graceful.wait();
+    assert_eq!((graceful.status, &*graceful.stdout), (79, "stopping\n"), "{graceful:?}");
+    for part in ["was lost", "may stay locked for another", "`leasehold revoke`"] {
+        assert!(graceful.stderr.contains(part), "{graceful:?}");
+    }
+
+    until("the release has failed", || killed.stderr().contains("not released yet"));
+    server.start_again();
+    let killed = killed.wait();
+    assert!(killed.status == 79 && !killed.stderr.contains("may stay locked"), "{killed:?}");
+    assert_eq!(spawn(&["inspect", "-q", "killed"]).wait().status, 1);
+
+    assert_eq!(spawn(&["revoke", "graceful"]).wait().stdout, "1\n");
+}
+
+#[test]
 fn check_passes_only_after_the_full_schema_is_installed() {
     let env = TestEnv::new();
     let server = PostgresServer::start();

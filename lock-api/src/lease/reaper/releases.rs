@@ -59,7 +59,7 @@ struct Queue {
     retries: Retries<PendingRelease>,
     /// How many releases were taken from the queue and have no response yet.
     in_flight: usize,
-    /// The latest `valid_until` of a release since none was in flight.
+    /// The latest `locked_until` of a release since none was in flight.
     in_flight_until: Timestamp,
     /// The releases that were taken from the queue, but not sent to the backend yet, with their
     /// keys.
@@ -81,6 +81,8 @@ pub(crate) struct PendingRelease {
     pub(crate) until: Timestamp,
     /// The `valid_until` that the lease had; the clock's origin if nobody held it.
     pub(crate) valid_until: Timestamp,
+    /// The same, but also for a lease that its holder has given up as unconfirmed.
+    pub(crate) locked_until: Timestamp,
     /// Whether an earlier try may have released the lease.
     pub(crate) tried: bool,
     /// Whether it ends a minimum hold that would block the keys beyond the lease's TTL.
@@ -151,7 +153,7 @@ impl Releases {
 
         let others = if queue.in_flight > 0 { queue.in_flight_until } else { Timestamp::ORIGIN };
         queue.in_flight += 1;
-        queue.in_flight_until = others.max(release.valid_until);
+        queue.in_flight_until = others.max(release.locked_until);
 
         Sending { releases: self, id: release.id, unsent, release: Some(release) }
     }
@@ -218,7 +220,7 @@ impl Releases {
                 .ready
                 .iter()
                 .chain(queue.retries.iter())
-                .any(|release| now < release.valid_until)
+                .any(|release| now < release.locked_until)
     }
 
     /// How many releases the reaper has, without those that guards send themselves.
@@ -296,7 +298,7 @@ impl Sending<'_> {
         if response.is_none() {
             self.releases.count.note_unconfirmed();
         }
-        observe::reaped(&release.keys[0], response, release.valid_until > Timestamp::ORIGIN);
+        observe::reaped(&release.keys[0], response, release.locked_until > Timestamp::ORIGIN);
         if response == Some(Release::NotHeld)
             && !release.tried
             && runtime.now() < release.valid_until
