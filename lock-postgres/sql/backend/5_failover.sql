@@ -25,6 +25,8 @@ BEGIN
         WHEN 'system' THEN value := (pg_control_system()).system_identifier;
         WHEN 'replayed' THEN value := pg_last_wal_replay_lsn();
         WHEN 'received' THEN value := pg_last_wal_receive_lsn();
+        WHEN 'target' THEN SELECT min(name) INTO value FROM pg_settings
+            WHERE name ~ '^recovery_target(_lsn|_name|_time|_xid)?$' AND setting <> '';
         -- Only the sender of a logical subscription has a database.
         WHEN 'standby' THEN SELECT sender.pid INTO value
             FROM pg_stat_get_wal_senders() AS sender, pg_stat_get_activity(sender.pid)
@@ -131,9 +133,10 @@ BEGIN
 
     IF cause IS NOT NULL AND settings.failover_wait > '0' THEN
         -- The server of a copy may have been a primary long before the old one has stopped. That
-        -- includes a point-in-time recovery, which unlike a standby has streamed from no primary.
+        -- includes a point-in-time recovery, which has a target or has streamed from no primary.
         began := leasehold.clock() - CASE WHEN cause = 'recovery'
                 OR cause = 'promotion' AND leasehold.unless_hidden('received') IS NOT NULL
+                    AND leasehold.unless_hidden('target') IS NULL
             THEN leasehold.micros(leasehold.primary_for()) ELSE 0 END;
         present := present || jsonb_build_object('cause', cause, 'began', began, 'swept', CASE
             WHEN known ->> 'pending' IS NOT NULL THEN 0 -- its sweeps were of other claims

@@ -150,6 +150,32 @@ async fn point_in_time_recovery_pauses_from_its_first_call() {
     }
 }
 
+/// The schema's owner has no privileges, but knows from a checkpoint when the recovery ended.
+#[tokio::test]
+async fn point_in_time_recovery_that_streams_pauses_from_its_first_call() {
+    let primary = PostgresServer::start();
+    primary.sql("CREATE ROLE app LOGIN; GRANT CREATE ON DATABASE postgres TO app");
+    connect(primary.url_of("app", "postgres")).await;
+    let mut copy = PostgresServer::standby_of(&primary);
+    copy.sql("ALTER SYSTEM SET recovery_target_name = 'target'");
+    copy.sql("ALTER SYSTEM SET recovery_target_action = 'promote'");
+    copy.restart();
+    wait_for_replay(&primary, &copy).await;
+
+    primary.sql("SELECT pg_create_restore_point('target')");
+    primary.sql("CHECKPOINT");
+    let has_recovered = || async { copy.sql("SELECT pg_is_in_recovery()") == "f" };
+    wait_until("the recovery ends", has_recovered).await;
+    copy.sql("CHECKPOINT");
+    let is_known = || async { copy.sql("SET ROLE app; SELECT leasehold.primary_for() > '0'") };
+    wait_until("the promotion is in the past", || async { is_known().await.ends_with('t') }).await;
+
+    let switched = copy.sql("SELECT leasehold.clock()");
+    connect(copy.url_of("app", "postgres")).await.health().await.unwrap();
+    let is_whole = format!("SELECT closed_until >= {switched} + 30000000 FROM leasehold.meta");
+    assert_eq!(copy.sql(&is_whole), "t");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_lease_ends_before_its_key_is_granted_again() {
     const TTL: Duration = Duration::from_secs(8);
