@@ -45,6 +45,11 @@ pub trait AdminBackend: Send + Sync {
     /// detects in a response, as soon as possible. Delivery is best effort. If a notification is
     /// lost, the next renewal detects the loss, and fencing protects the resource until then.
     ///
+    /// **A wrapper must offer [`admin`](crate::LockBackend::admin) and forward this call.** It is
+    /// the only way for a locker to learn of a
+    /// [confirmation limit](RevocationListener::confirmations_limited), which is not best effort.
+    /// Without it, a holder can outlast the pause after a failover.
+    ///
     /// A locker calls this again after its tasks move to another executor, because the subscription
     /// may have ended with the old one.
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>);
