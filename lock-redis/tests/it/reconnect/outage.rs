@@ -148,8 +148,8 @@ async fn shutdown_reports_a_sign_off_that_outlasts_its_timeout() {
         let other = Locker::new(defaults(server.url()).connect().await.unwrap());
         let _leading = other.acquire("leader").await.unwrap();
         let candidate = tokio::spawn(locker.lock("leader").wait_forever().acquire());
-        eventually("the waiter is queued", async || {
-            !other.inspect("leader").await.unwrap().waiters.is_empty()
+        eventually("the waiter is registered too", async || {
+            server.command(&["ZCARD", "lh:here"]).int() == 2
         })
         .await;
 
