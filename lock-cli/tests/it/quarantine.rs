@@ -28,7 +28,7 @@ fn nonblocking_run_sends_no_request_without_its_min_hold() {
 
     let args = ["run", "--verbose", "--min-hold", "5m", "report", "echo", "ran"];
     let host = env.spawn_with(&args, use_postgres(&server.url()));
-    until("the quarantine is reported", || host.stderr().contains("is in quarantine"));
+    until("the quarantine is reported", || host.stderr().contains("reason=`quarantine`"));
     server.sql("UPDATE leasehold.meta SET closed_until = 0");
 
     let output = host.wait();
@@ -122,7 +122,7 @@ fn nested_run_waits_for_the_end_of_a_quarantine() {
         use_postgres(&server.url())(command);
         command.envs([("LEASEHOLD_KEY", "k"), ("LEASEHOLD_TOKEN", "1")]);
     });
-    until("the quarantine is reported", || host.stderr().contains("grants no new locks"));
+    until("the quarantine is reported", || host.stderr().contains("reason=`quarantine`"));
 
     server.sql("UPDATE leasehold.meta SET closed_until = 0");
     assert_eq!(host.wait().status, 0);

@@ -81,7 +81,7 @@ fn min_hold_run_names_only_a_holder_that_is_older_than_the_hold() {
             let output = start(flags, "echo ran").wait();
             assert_eq!((output.status, &*output.stdout), (status, ""), "{flags}: {output:?}");
             assert!(output.stderr.starts_with("leasehold: hung@"), "{flags}: {output:?}");
-            assert!(output.stderr.contains("`leasehold revoke`"), "{flags}: {output:?}");
+            assert!(output.stderr.ends_with("hangs, stop it\n"), "{flags}: {output:?}");
         }
     }
 }
