@@ -48,7 +48,7 @@ async fn reports_for_an_admin_page_serialize() -> Result<(), Box<dyn std::error:
         { "exclusive": null, "permits": 1, "limit": null, "quarantine": "0s" },
         { "round_trip": "0s", "quarantine": "0s", "awaited": [] },
         { "leases": 1 },
-        { "taken_away": [], "unconfirmed": 0 },
+        { "taken_away": [], "unconfirmed": 0, "sign_off_error": null },
     ]);
     assert_eq!(page, expected);
     Ok(())
