@@ -187,10 +187,18 @@ fn fail_each(leases: &[ExtendRequest], error: impl Fn() -> Error) -> Vec<Result<
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl<B: LockBackend> AdminBackend for Prefix<B> {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
         match self.inner.admin() {
             Some(admin) => self.unprefixed(admin.revoke(&self.key(key)?).await),
+            None => Err(Error::unsupported("the inner backend can't revoke")),
+        }
+    }
+
+    async fn revoke_lease(&self, key: &LockKey, token: FencingToken) -> Result<Revoked> {
+        match self.inner.admin() {
+            Some(admin) => self.unprefixed(admin.revoke_lease(&self.key(key)?, token).await),
             None => Err(Error::unsupported("the inner backend can't revoke")),
         }
     }

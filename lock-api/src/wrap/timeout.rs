@@ -165,10 +165,18 @@ impl<B: LockBackend> BatchBackend for Timeout<B> {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl<B: LockBackend> AdminBackend for Timeout<B> {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
         match self.inner.admin() {
             Some(admin) => self.bound("revoke", self.now(), admin.revoke(key)).await,
+            None => Err(Error::unsupported("the inner backend can't revoke")),
+        }
+    }
+
+    async fn revoke_lease(&self, key: &LockKey, token: FencingToken) -> Result<Revoked> {
+        match self.inner.admin() {
+            Some(admin) => self.bound("revoke", self.now(), admin.revoke_lease(key, token)).await,
             None => Err(Error::unsupported("the inner backend can't revoke")),
         }
     }

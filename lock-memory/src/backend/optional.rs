@@ -50,6 +50,16 @@ impl AdminBackend for MemoryBackend {
         respond(Ok(Revoked { leases: revoked.len() })).await
     }
 
+    async fn revoke_lease(&self, key: &LockKey, token: FencingToken) -> Result<Revoked> {
+        with_faults!(self.revoke_lease(key, token) as "revoke", [key]);
+
+        let revoked = self.end_leases(key, |state, now| state.revoke_lease(now, token));
+        if let Some(id) = revoked {
+            self.shared.revocation_listeners.notify_revoked_on(id, key);
+        }
+        respond(Ok(Revoked { leases: usize::from(revoked.is_some()) })).await
+    }
+
     /// Lists the keys in sorted order, without duplicates. Every page except the last is full.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         with_faults!(self.list(request), []);

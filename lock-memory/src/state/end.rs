@@ -134,4 +134,18 @@ impl State {
         self.leases = Leases::Empty;
         (revoked, self.tick(now))
     }
+
+    /// Like [`revoke`](Self::revoke), but only for the live lease that has this token, if any.
+    pub fn revoke_lease(
+        &mut self,
+        now: Timestamp,
+        token: FencingToken,
+    ) -> (Option<LeaseId>, Vec<WakeUp>) {
+        let lease = self.leases.live(now).find(|lease| lease.token == token);
+        let revoked = lease.map(|lease| lease.claim.id);
+        if let Some(id) = revoked {
+            self.leases.remove(now, id);
+        }
+        (revoked, self.tick(now))
+    }
 }

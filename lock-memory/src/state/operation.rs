@@ -1,7 +1,7 @@
 //! Every operation as a value, for tests and tools that drive the state machine from data.
 
 use leasehold::{
-    Downgrade, Extension, KeyState, LeaseId, Release, Revoked, Timestamp, Ttl,
+    Downgrade, Extension, FencingToken, KeyState, LeaseId, Release, Revoked, Timestamp, Ttl,
     backend::{AcquireRequest, TryAcquire},
 };
 
@@ -43,6 +43,11 @@ pub enum Operation {
     },
     /// [`State::revoke`].
     Revoke,
+    /// [`State::revoke_lease`].
+    RevokeLease {
+        /// The token of the lease.
+        token: FencingToken,
+    },
     /// [`State::tick`].
     Tick,
     /// [`State::inspect`].
@@ -64,7 +69,7 @@ pub enum Outcome {
     Release(Release),
     /// Returned by [`Operation::Leave`] and [`Operation::Tick`], which have no result.
     Done,
-    /// The result of [`Operation::Revoke`].
+    /// The result of [`Operation::Revoke`] and [`Operation::RevokeLease`].
     Revoke(Revoked),
     /// The result of [`Operation::Inspect`].
     Inspect(KeyState),
@@ -98,6 +103,11 @@ impl State {
             Operation::Revoke => {
                 let (revoked, granted) = self.revoke(now);
                 let outcome = Revoked { leases: revoked.len() };
+                (Outcome::Revoke(outcome), granted)
+            }
+            Operation::RevokeLease { token } => {
+                let (revoked, granted) = self.revoke_lease(now, *token);
+                let outcome = Revoked { leases: usize::from(revoked.is_some()) };
                 (Outcome::Revoke(outcome), granted)
             }
             Operation::Tick => (Outcome::Done, self.tick(now)),
