@@ -24,6 +24,7 @@ pub(crate) enum Request {
     Inspect(LockKey),
     Summary(LockKey),
     Revoke(LockKey),
+    RevokeLease { key: LockKey, token: FencingToken },
     List(ListRequest),
 }
 
@@ -104,7 +105,13 @@ impl Response {
 impl Request {
     /// Whether a history has an operation for this call, or needs none.
     pub(crate) const fn fits_a_history(&self) -> bool {
-        !matches!(self, Self::KeepPermits { .. } | Self::Resume(_) | Self::Raise { .. })
+        !matches!(
+            self,
+            Self::KeepPermits { .. }
+                | Self::Resume(_)
+                | Self::Raise { .. }
+                | Self::RevokeLease { .. }
+        )
     }
 
     /// The request, if the call asks for a lease.
@@ -131,7 +138,8 @@ impl Request {
             | Self::Release { key, .. }
             | Self::Inspect(key)
             | Self::Summary(key)
-            | Self::Revoke(key) => vec![key],
+            | Self::Revoke(key)
+            | Self::RevokeLease { key, .. } => vec![key],
             Self::List(_) => Vec::new(),
         }
     }
@@ -171,6 +179,9 @@ impl Request {
             Self::Inspect(key) => backend.inspect(key).await?.into(),
             Self::Summary(key) => backend.summary(key).await?.into(),
             Self::Revoke(key) => backend.admin().ok_or_else(unsupported)?.revoke(key).await?.into(),
+            Self::RevokeLease { key, token } => {
+                backend.admin().ok_or_else(unsupported)?.revoke_lease(key, *token).await?.into()
+            }
             Self::List(request) => {
                 backend.admin().ok_or_else(unsupported)?.list(request).await?.into()
             }
@@ -328,6 +339,10 @@ macro_rules! backend_by_call {
             impl $(<$inner: LockBackend $(+ ?$sized)?>)? AdminBackend for $backend {
                 async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
                     self.call(Request::Revoke(key.clone())).await?.try_into()
+                }
+
+                async fn revoke_lease(&self, key: &LockKey, token: FencingToken) -> Result<Revoked> {
+                    self.call(Request::RevokeLease { key: key.clone(), token }).await?.try_into()
                 }
 
                 async fn list(&self, request: &ListRequest) -> Result<KeyPage> {

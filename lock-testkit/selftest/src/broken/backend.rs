@@ -220,6 +220,10 @@ impl BrokenBackend {
             Request::Revoke(key) => {
                 Revoked { leases: self.operate(|machine, now| machine.revoke(now, key)) }.into()
             }
+            Request::RevokeLease { key, token } => {
+                let leases = self.operate(|machine, now| machine.revoke_lease(now, key, *token));
+                Revoked { leases }.into()
+            }
             Request::List(request) => {
                 self.operate(|machine, now| machine.list(now, request)).into()
             }

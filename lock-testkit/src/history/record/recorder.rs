@@ -155,6 +155,7 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
             Request::Revoke(key) => Call::Revoke { key: convert::key(key) },
             Request::KeepPermits { .. }
             | Request::Raise { .. }
+            | Request::RevokeLease { .. }
             | Request::Summary(_)
             | Request::List(_) => {
                 return SmallVec::new();

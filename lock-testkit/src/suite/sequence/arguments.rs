@@ -243,6 +243,12 @@ impl Player<'_> {
                 let description = format!("revoke {}", self.key_name(&key));
                 (Request::Revoke(key), description)
             }
+            Verb::RevokeLease if backend.admin().is_some() => {
+                let token = self.observed.token(&key, request.holder())?;
+                self.model.learn_token(&key, token, request.holder());
+                self.revoked.insert(id);
+                (Request::RevokeLease { key, token }, format!("revoke_lease {name}"))
+            }
             _ => return None,
         };
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use leasehold::{
-    Error, KeyState, LeaseId, LockKey, Result, Revoked, Timestamp,
+    Error, FencingToken, Holder, KeyState, LeaseId, LockKey, Result, Revoked, Timestamp,
     backend::{AcquireRequest, ExtendRequest},
 };
 use leasehold_memory::state::{State, Turn, try_acquire_all};
@@ -31,6 +31,8 @@ pub(super) struct Model {
     pub(super) now: Timestamp,
     states: BTreeMap<LockKey, State>,
     waits: BTreeMap<LeaseId, Wait>,
+    /// Whose lease a token of the backend names. The model's own tokens differ from those.
+    token_holders: BTreeMap<(LockKey, FencingToken), Holder>,
 }
 
 /// An `acquire` call.
@@ -50,7 +52,17 @@ pub(super) struct Successor {
 
 impl Model {
     pub(super) const fn new(now: Timestamp) -> Self {
-        Self { now, states: BTreeMap::new(), waits: BTreeMap::new() }
+        Self {
+            now,
+            states: BTreeMap::new(),
+            waits: BTreeMap::new(),
+            token_holders: BTreeMap::new(),
+        }
+    }
+
+    /// Records that the backend has given `token` on `key` to `holder`.
+    pub(super) fn learn_token(&mut self, key: &LockKey, token: FencingToken, holder: &Holder) {
+        self.token_holders.insert((key.clone(), token), holder.clone());
     }
 
     pub(super) fn inspect(&self, key: &LockKey) -> KeyState {
@@ -147,6 +159,14 @@ impl Model {
             Request::Raise { key, id, token } => self.state(key).raise(now, *id, *token).into(),
             Request::Release { key, id } => self.state(key).release(now, *id).0.into(),
             Request::Revoke(key) => Revoked { leases: self.state(key).revoke(now).0.len() }.into(),
+            Request::RevokeLease { key, token } => {
+                let holder = self.token_holders.get(&(key.clone(), *token));
+                let mut leases = self.inspect(key).leases.into_iter();
+                let lease = leases.find(|lease| Some(&lease.holder) == holder);
+                let revoked =
+                    lease.and_then(|lease| self.state(key).revoke_lease(now, lease.token).0);
+                Revoked { leases: usize::from(revoked.is_some()) }.into()
+            }
             // Waits are separate changes, and reads are compared through `inspect`.
             Request::Acquire { .. }
             | Request::Inspect(_)

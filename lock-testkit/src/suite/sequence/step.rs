@@ -61,13 +61,14 @@ pub(super) enum Verb {
     Resume,
     Release,
     Revoke,
+    RevokeLease,
     List,
     /// Checks each client's health, capabilities and fence names.
     Metadata,
 }
 
 /// Each verb's relative frequency, as `(verb, uninterrupted, interrupted)`.
-const WEIGHTS: [(Verb, usize, usize); 17] = [
+const WEIGHTS: [(Verb, usize, usize); 18] = [
     (Verb::Try, 8, 1),
     (Verb::Retry, 2, 0),
     (Verb::CancelTry, 1, 0),
@@ -83,6 +84,7 @@ const WEIGHTS: [(Verb, usize, usize); 17] = [
     (Verb::Resume, 2, 1),
     (Verb::Release, 3, 3),
     (Verb::Revoke, 1, 1),
+    (Verb::RevokeLease, 0, 0),
     (Verb::List, 2, 0),
     (Verb::Metadata, 1, 0),
 ];

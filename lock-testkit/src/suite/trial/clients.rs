@@ -100,9 +100,11 @@ impl TwoClients {
             | Request::Downgrade { id, .. }
             | Request::KeepPermits { id, .. }
             | Request::Release { id, .. } => Some(*id),
-            Request::Inspect(_) | Request::Summary(_) | Request::Revoke(_) | Request::List(_) => {
-                None
-            }
+            Request::Inspect(_)
+            | Request::Summary(_)
+            | Request::Revoke(_)
+            | Request::RevokeLease { .. }
+            | Request::List(_) => None,
         });
 
         if let Request::Acquire { deadline, .. } | Request::ExtendMany { deadline, .. } = &mut call

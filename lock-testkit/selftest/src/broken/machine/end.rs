@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold::{
-    Downgrade, Effect, Error, ErrorKind, Extension, LeaseId, LockKey, Mode, Release, Result,
-    Timestamp, Ttl,
+    Downgrade, Effect, Error, ErrorKind, Extension, FencingToken, LeaseId, LockKey, Mode, Release,
+    Result, Timestamp, Ttl,
 };
 
 use super::{Machine, key::Key};
@@ -56,6 +56,18 @@ impl Machine {
     pub(in crate::broken) fn revoke(&mut self, now: Timestamp, key: &LockKey) -> usize {
         self.settle(now);
         let revoked = self.key(key).revoke(now);
+        self.settle(now);
+        revoked
+    }
+
+    pub(in crate::broken) fn revoke_lease(
+        &mut self,
+        now: Timestamp,
+        key: &LockKey,
+        token: FencingToken,
+    ) -> usize {
+        self.settle(now);
+        let revoked = self.key(key).revoke_lease(token.get());
         self.settle(now);
         revoked
     }
@@ -187,5 +199,15 @@ impl Key {
             (spares && lease.held_until > now) || (leaves && place == revoked)
         });
         revoked
+    }
+
+    fn revoke_lease(&mut self, token: u64) -> usize {
+        let Some(place) = self.leases.iter().position(|lease| lease.token == token) else {
+            return 0;
+        };
+
+        self.before = self.leases.clone();
+        self.leases.remove(place);
+        1
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use leasehold::{
     __internal::is_for_job_mark,
-    Downgrade, LeaseId, LockKey, Mode, Release, Timestamp, Ttl,
+    Downgrade, LeaseId, LockKey, Mode, Release, Revoked, Timestamp, Ttl,
     backend::{AcquireRequest, Grant},
 };
 
@@ -56,6 +56,14 @@ impl State {
             }
             (Request::Revoke(key), Ok(Response::Revoke(_))) => {
                 self.end_leases(now, Ended::Revoked, |_, lease| lease.keys.contains(key));
+            }
+            (
+                Request::RevokeLease { key, token },
+                Ok(Response::Revoke(Revoked { leases: 1.. })),
+            ) => {
+                self.end_leases(now, Ended::Revoked, |_, lease| {
+                    lease.token == *token && lease.keys.contains(key)
+                });
             }
             _ => {}
         }

@@ -21,7 +21,7 @@ impl Request {
             | Self::KeepPermits { .. } => Operation::Renewal,
             Self::Release { .. } => Operation::Release,
             Self::Inspect(_) | Self::Summary(_) | Self::List(_) => Operation::Inspect,
-            Self::Revoke(_) => Operation::Revoke,
+            Self::Revoke(_) | Self::RevokeLease { .. } => Operation::Revoke,
         }
     }
 

@@ -73,7 +73,7 @@ impl Request {
             Self::Raise { .. } => "raise",
             Self::Release { .. } => "release",
             Self::Inspect(_) | Self::Summary(_) => "inspection",
-            Self::Revoke(_) => "revocation",
+            Self::Revoke(_) | Self::RevokeLease { .. } => "revocation",
             Self::List(_) => "listing",
         }
     }

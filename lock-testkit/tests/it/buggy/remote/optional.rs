@@ -40,6 +40,11 @@ impl AdminBackend for Remote {
         self.deliver(Change::Revocation, response).await
     }
 
+    async fn revoke_lease(&self, key: &LockKey, token: FencingToken) -> Result<Revoked> {
+        let response = change!(self, Change::Revocation, [key], |db| db.revoke_lease(&key, token))?;
+        self.deliver(Change::Revocation, response).await
+    }
+
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         if !self.has_bug(RemoteBug::PagesByOffset) {
             return self.server.memory().list(request).await;
