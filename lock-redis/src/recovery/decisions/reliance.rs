@@ -93,6 +93,8 @@ pub(crate) fn granted(cx: &mut Context<'_>, id: LeaseId, grant: Grant) -> Result
 
 /// The work needed before a waiter can accept a grant from a message, if any.
 pub(crate) fn queued(cx: &mut Context<'_>, sent: Timestamp, ttl: Ttl) -> Result<Option<Reliance>> {
+    // This work registers the process, which must sign off even if it shuts down meanwhile.
+    cx.leases.note_ttl(ttl.get());
     Reliance::if_needed(cx, Purpose::QueueEntry, sent, ttl.get() + GRANT_DELAY, Vec::new())
 }
 

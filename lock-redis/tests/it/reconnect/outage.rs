@@ -144,7 +144,6 @@ async fn shutdown_reports_a_sign_off_that_outlasts_its_timeout() {
         let url = server.url();
         let backend = RedisBackend::builder(url).connect().await.unwrap();
         let locker = Locker::new(backend);
-        locker.acquire("first").await.unwrap().finish().await.unwrap();
 
         let other = Locker::new(defaults(server.url()).connect().await.unwrap());
         let _leading = other.acquire("leader").await.unwrap();
