@@ -14,7 +14,7 @@ mod ttl;
 
 pub use fencing_token::FencingToken;
 pub use handover::Handover;
-pub use holder::Holder;
+pub use holder::{Holder, fit_label};
 pub use lease_id::LeaseId;
 pub use lock_key::{IntoLockKey, LockKey};
 pub use mode::{Limit, Mode};

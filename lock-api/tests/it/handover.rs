@@ -95,9 +95,13 @@ async fn cancelled_detach_or_resume_frees_the_key() {
     assert!(poll_times(guard.detach(), 3).await.is_none());
     assert!(poll_times(locker.resume(handover), 3).await.is_none());
 
-    clock.settle().await;
-    assert_free(&locker, "given").await;
-    assert_free(&locker, "resumed").await;
+    // The responses to the releases are lost too, and each query waits a while for one.
+    let queries = spawn(async move {
+        assert_free(&locker, "given").await;
+        assert_free(&locker, "resumed").await;
+    });
+    clock.advance(secs(1)).await;
+    queries.await.unwrap();
 }
 
 #[tokio::test]

@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Backoff, Effect, Locker};
+use leasehold::{Backoff, Effect, Error, Locker};
 use leasehold_memory::MemoryBackend;
 
 use crate::support::{
-    Faults, assert_free, manual_locker, poll_until_stalled, poll_without_yielding, secs, spawn,
+    Faults, assert_free, manual_locker, ms, poll_until_stalled, poll_without_yielding, secs, spawn,
 };
 
 #[tokio::test]
@@ -175,4 +175,33 @@ async fn try_acquire_waits_for_a_release_that_another_thread_sends() {
 
     assert!(early.is_none(), "{early:?}");
     assert!(trying.await.unwrap().is_some());
+}
+
+/// With a connection pool, a call can pass an earlier one.
+#[tokio::test]
+async fn request_does_not_overtake_the_slow_release_of_a_dropped_guard() {
+    let (locker, faults, clock) = manual_locker();
+    faults.release_delay.set(ms(2)).unwrap();
+
+    let requests = spawn(async move {
+        drop(locker.acquire("k").await.unwrap());
+        assert!(locker.try_acquire("k").await.unwrap().is_some());
+        assert!(!locker.is_locked("k").await.unwrap());
+    });
+    clock.advance(secs(1)).await;
+    requests.await.unwrap();
+}
+
+/// A test on a manual clock would hang in that wait.
+#[tokio::test]
+async fn request_in_memory_does_not_wait_for_a_failed_release() {
+    let (memory, clock) = MemoryBackend::manual(1);
+    let locker = Locker::new(memory.clone());
+    let guard = locker.acquire("k").await.unwrap();
+
+    memory.fail_next(Error::no_answer("release", secs(1)));
+    drop(guard);
+    let query = spawn(async move { locker.is_locked("k").await.unwrap() });
+    clock.settle().await;
+    assert!(query.is_finished());
 }

@@ -4,6 +4,7 @@ use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
 use async_trait::async_trait;
 use leasehold::{
+    __internal::with_call_order,
     Capabilities, Capability, Effect, Error, Extension, HealthReport, KeyState, KeySummary,
     LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, Ttl,
     backend::{
@@ -128,7 +129,7 @@ impl LockBackend for MemoryBackend {
 
     fn capabilities(&self) -> Capabilities {
         let expiry_resolution = Duration::ZERO;
-        Capabilities::new(expiry_resolution).with_all([
+        with_call_order::<Self>(Capabilities::new(expiry_resolution)).with_all([
             Capability::Queue,
             Capability::Shared,
             Capability::SeveralKeys,

@@ -264,8 +264,7 @@ impl LockBackend for QuorumBackend {
     fn capabilities(&self) -> Capabilities {
         let nodes: Vec<_> = self.0.nodes.iter().map(|node| node.server.capabilities()).collect();
         let resolution = nodes.iter().map(Capabilities::expiry_resolution).max();
-        let plain = Capabilities::new(resolution.unwrap_or_default())
-            .with_reordering(nodes.iter().any(Capabilities::may_reorder));
+        let plain = Capabilities::new(resolution.unwrap_or_default());
 
         let longest = nodes.iter().filter_map(Capabilities::longest_ttl).min();
         longest.map_or(plain.clone(), |longest| plain.with_longest_ttl(longest))
