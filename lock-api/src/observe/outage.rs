@@ -12,11 +12,6 @@ use std::{
 use super::emit::{self, series};
 use crate::{Contention, ContentionReason, Error, ErrorKind, Result, backend::TryAcquire};
 
-/// The codes of errors that a healthy server returns now and then: Redis's redirects and script
-/// cache misses, PostgreSQL's conflicts and timeouts, and those of PgBouncer.
-const ROUTINE_CODES: [&str; 9] =
-    ["ASK", "MOVED", "NOSCRIPT", "TRYAGAIN", "40001", "40P01", "55P03", "57014", "08P01"];
-
 /// The shortest silence that counts as an outage.
 const LONG_STALL: Duration = Duration::from_secs(10);
 
@@ -84,12 +79,12 @@ pub(crate) fn stalled_attempt(silence: Duration) {
     }
 }
 
-/// Counts the error of an acquisition, or of one attempt, if a server has rejected it. A timeout
-/// has no code, and a quorum's error has that of a node as its source.
+/// Counts the error of an acquisition, or of one attempt, if a server has rejected it. A quorum's
+/// error has that of a node as its source.
 pub(super) fn count_rejection(error: &Error) {
-    let causes = iter::successors(Some(error), |&error| error.source()?.downcast_ref::<Error>());
-    let is_rejection = causes.filter_map(Error::code).any(|code| !ROUTINE_CODES.contains(&code));
-    if error.kind() == ErrorKind::Unavailable && is_rejection {
+    let mut causes =
+        iter::successors(Some(error), |&error| error.source()?.downcast_ref::<Error>());
+    if error.kind() == ErrorKind::Unavailable && causes.any(Error::is_rejection) {
         emit::count(series!(SERVER_FAULTS, "kind" => "rejection"));
     }
 }

@@ -5,6 +5,8 @@ use std::fmt;
 pub(crate) use leasehold::__internal::Severity;
 use leasehold::{Effect, Error, ErrorKind, Result};
 
+use crate::error::coded;
+
 /// The category of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
@@ -115,7 +117,7 @@ impl Preflight {
             let Finding { check, reason, remedy, .. } = finding;
             let message = format!("the server is not fit for locks: {reason} -> {remedy}");
             let error = Error::new(ErrorKind::Unsupported, Effect::None, message);
-            error.with_code(format!("PREFLIGHT {check}"))
+            coded(error, &format!("PREFLIGHT {check}"))
         });
         rejection.map_or(Ok(self), Err)
     }
