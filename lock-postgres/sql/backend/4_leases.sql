@@ -127,21 +127,28 @@ BEGIN
             WHERE client = claim.client AND until > t OFFSET 0));
 END $$;
 
-CREATE OR REPLACE FUNCTION leasehold.revoke(k text, t bigint, quarantine bigint,
-    OUT r leasehold.result) LANGUAGE plpgsql AS $$
+-- Ends the lease with this token, or all leases of the key if that is null.
+CREATE OR REPLACE FUNCTION leasehold.revoke_matching(k text, only_token numeric, t bigint,
+    quarantine bigint, OUT r leasehold.result) LANGUAGE plpgsql AS $$
 BEGIN
     WITH revoked AS (
         UPDATE leasehold.claims SET open = false,
             ttl = CASE state WHEN 'released' THEN ttl ELSE 0 END,
             ends = t + CASE state WHEN 'released' THEN leasehold.memory() ELSE 0 END
         WHERE key = k AND id = ANY (ARRAY(
-            SELECT id FROM leasehold.live_claims(k, t) WHERE state <> 'waiting'))
+            SELECT id FROM leasehold.live_claims(k, t)
+            WHERE state <> 'waiting' AND token = coalesce(only_token, token)))
         RETURNING id, client)
     SELECT json_build_object('revoked', count(*)), true,
         array_agg(concat_ws(' ', client, 'revoked', replace(id::text, '-', ''), k))
     INTO r FROM revoked;
     r.messages := r.messages || (leasehold.advance(k, t, quarantine)).messages;
 END $$;
+
+CREATE OR REPLACE FUNCTION leasehold.revoke(k text, t bigint, quarantine bigint,
+    OUT r leasehold.result) LANGUAGE sql AS $$
+    SELECT * FROM leasehold.revoke_matching(k, NULL, t, quarantine)
+$$;
 
 -- A lease that has expired during its minimum hold is shown as released.
 CREATE OR REPLACE FUNCTION leasehold.show(c leasehold.claims, t bigint) RETURNS json
