@@ -12,7 +12,9 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{__internal::Mutex, FencingToken, Handover, Lease, Loss, Runtime, Timestamp};
+use leasehold::{
+    __internal::Mutex, FencingToken, Handover, Lease, LeaseId, Loss, Runtime, Timestamp,
+};
 use leasehold_redis::RedisConfig;
 
 use crate::{
@@ -96,6 +98,8 @@ pub(crate) struct ClientLog {
     pub(crate) handovers: Vec<Detached>,
     /// The last time of an outage, or at which any client was out of contact.
     pub(crate) last_storm: Cell<Option<Time>>,
+    /// The latest lease on each key, which stays here after its holder has crashed.
+    pub(crate) latest_leases: BTreeMap<usize, KnownLease>,
     /// The keys whose holders have crashed.
     pub(crate) orphaned_keys: Vec<usize>,
 
@@ -138,6 +142,7 @@ pub(crate) enum HeldLease {
     Guarded(Lease),
     /// Acquired without a `Locker`. The holder relies on it up to `until`, by its own clock.
     Direct {
+        id: LeaseId,
         token: FencingToken,
         until: Timestamp,
         runtime: Runtime,
@@ -242,16 +247,33 @@ pub(crate) struct FreeResponse {
     pub(crate) responded_at: Time,
 }
 
-/// A call of `revoke`.
+/// What another process needs to end a lease.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KnownLease {
+    pub(crate) acquisition: usize,
+    pub(crate) id: LeaseId,
+    pub(crate) token: FencingToken,
+}
+
+/// A call of `revoke` or `revoke_lease`, or the release of another process's lease.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Revocation {
     pub(crate) key: usize,
+    /// The acquisition whose lease the call has named, if any.
+    pub(crate) only: Option<usize>,
     pub(crate) by: Process,
     pub(crate) requested_at: Time,
     /// `None` unless the call has succeeded, or has reported that it ended leases.
     pub(crate) responded_at: Option<Time>,
     /// Whether it succeeded without ending a lease, as when a concurrent call came first.
     pub(crate) found_nothing: bool,
+}
+
+impl Revocation {
+    /// Whether the call is meant to end the lease of this acquisition, which has this key.
+    pub(crate) fn targets(&self, index: usize, key: usize) -> bool {
+        self.key == key && self.only.is_none_or(|only| only == index)
+    }
 }
 
 impl fmt::Debug for Process {
@@ -284,9 +306,13 @@ pub(crate) fn redis_key(key: &str, deployment: &Deployment) -> String {
 
 impl HeldLease {
     pub(crate) fn token(&self) -> u64 {
+        self.id_and_token().1.get()
+    }
+
+    pub(crate) fn id_and_token(&self) -> (LeaseId, FencingToken) {
         match self {
-            Self::Guarded(lease) => lease.token().get(),
-            Self::Direct { token, .. } => token.get(),
+            Self::Guarded(lease) => (lease.id(), lease.token()),
+            Self::Direct { id, token, .. } => (*id, *token),
         }
     }
 

@@ -33,9 +33,19 @@ pub(crate) enum Action {
     Take(Share),
     /// Resumes the last handover of the key.
     Resume,
-    Revoke,
+    Revoke(Revoking),
     /// Repeats a query until the request's end.
     Query(Query),
+}
+
+/// How a process ends the leases of others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Revoking {
+    Key,
+    /// Revokes the key's latest lease.
+    ByToken,
+    /// Releases the key's latest lease.
+    ById,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +126,9 @@ impl FromStr for Request {
             "reads" => Action::Take(Share::Read),
             "takes" => Action::Take(Share::Permits(next(words)?.parse()?)),
             "resumes" => Action::Resume,
-            "revokes" => Action::Revoke,
+            "revokes" => Action::Revoke(Revoking::Key),
+            "revokes-latest" => Action::Revoke(Revoking::ByToken),
+            "releases-latest" => Action::Revoke(Revoking::ById),
             "inspects" => Action::Query(Query::Inspect),
             "summarizes" => Action::Query(Query::Summary),
             "lists" => Action::Query(Query::List),

@@ -28,7 +28,14 @@ impl Core {
 
         let retry_policy = if is_unawaited() { RetryPolicy::InBackground } else { retry_policy };
         // Record the release before it is sent, so that no new epoch reclaims the lease as held.
-        let Releasing { empties_manifest, deletes } = self.process.releasing(id, key, kind);
+        let Releasing { empties_manifest, deletes, is_tracked } =
+            self.process.releasing(id, key, kind);
+        let may_be_foreign = !is_tracked && self.process.tracks_leases();
+        let kind = if may_be_foreign && kind == ReleaseKind::Plain {
+            ReleaseKind::Untracked
+        } else {
+            kind
+        };
         let record = match deletes.filter(|_| kind == ReleaseKind::Plain) {
             Some(lease) => Record::AsGranted(lease),
             None => Record::Named(self.keyspace.record(key).into()),
@@ -37,7 +44,11 @@ impl Core {
 
         let releasing =
             pin!(self.nodes.call(key, args.record.name(), retry_policy, |link| async move {
-                link.queue().release(args.clone()).await
+                let released = link.queue().release(args.clone()).await?;
+                if let Some(left) = released.cut_short {
+                    link.register_as_revoked(id, left).await;
+                }
+                Ok(released)
             }));
         let released = if empties_manifest {
             join(releasing, self.update_manifest(args.record.name())).await.0
@@ -49,7 +60,7 @@ impl Core {
             self.sent_ids.add_unacknowledged_release(id);
         }
         let Response { value, retried } = released?;
-        if kind != ReleaseKind::Plain {
+        if matches!(kind, ReleaseKind::Tombstone | ReleaseKind::Abandon) {
             self.sent_ids.released(id);
         }
 

@@ -6,6 +6,8 @@ pub(crate) enum Op {
     Acquire,
     Extend,
     Release,
+    /// Releases a lease that another process may track, and keeps that from reclaiming it.
+    ReleaseUntracked,
     /// Reads all leases and waiters of one key.
     Inspect,
     /// Reads any number of keys: the exclusive lease of each, or how many permits are taken, and

@@ -284,7 +284,7 @@ impl<'a> Facts<'a> {
         self.log.revocations.iter().any(|revocation| {
             self.log
                 .siblings(request)
-                .any(|sibling| self.log.acquisitions[sibling].key == revocation.key)
+                .any(|sibling| revocation.targets(sibling, self.log.acquisitions[sibling].key))
                 && revocation.requested_at <= until
                 && revocation.responded_at.is_none_or(|at| at >= requested_at)
         })

@@ -78,15 +78,13 @@ pub(super) fn outlives_its_revocation(facts: &Facts<'_>, index: usize) -> Option
     (must_know && listens && facts.keeps_data(revoked, at)).then_some(at)
 }
 
-/// A revocation must end all earlier leases on its key.
+/// A revocation must end the lease that it names, or else all earlier leases on its key.
 pub(super) fn escapes_a_revocation(facts: &Facts<'_>, index: usize) -> Option<Time> {
     let Acquisition { key, process, acquired, .. } = facts.log.acquisitions[index];
     let acquired_at = acquired.filter(|_| facts.log.has_locker(process))?.at;
-    let mut later = facts
-        .log
-        .revocations
-        .iter()
-        .filter(|revocation| revocation.key == key && revocation.requested_at > acquired_at);
+    let mut later = facts.log.revocations.iter().filter(|revocation| {
+        revocation.targets(index, key) && revocation.requested_at > acquired_at
+    });
     let responded_at = later.find_map(|revocation| revocation.responded_at)?;
 
     let at = facts.observed.leases[index].last_valid;

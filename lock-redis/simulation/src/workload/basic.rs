@@ -1,10 +1,10 @@
-//! The basic tasks of most workloads: random rounds, permanent leases, probes and revocations.
+//! The basic tasks of most workloads: random rounds, permanent leases and probes.
 
 use std::time::Duration;
 
 use super::Worker;
 use crate::{
-    client_log::{EndReason, RequestOptions, Revocation, Time, millis},
+    client_log::{EndReason, RequestOptions, Time, millis},
     rng::SeededRng,
     share::Share,
     workload_config::{COLLECTION_TIME, PROBE_KEYS},
@@ -107,50 +107,5 @@ impl Worker {
         while !self.lock_free_key(rng, Duration::from_secs(10)).await {
             self.node.runtime().sleep(Duration::from_secs(1)).await;
         }
-    }
-
-    /// Acts as an operator, who revokes the keys of crashed holders and occasionally a random key.
-    pub(super) async fn run_operator(&self, mut rng: SeededRng) {
-        loop {
-            self.sleep(rng.duration_below(&[1_000])).await;
-            if self.now() >= self.until {
-                return;
-            }
-
-            let random_key = self.workload.pick_key(&mut rng);
-            let stuck_key = self.log.lock().orphaned_keys.pop();
-            let Some(key) =
-                stuck_key.or(rng.percent(self.workload.mix.revocations).then_some(random_key))
-            else {
-                continue;
-            };
-            self.revoke_key(key).await;
-        }
-    }
-
-    pub(super) async fn revoke_key(&self, key: usize) {
-        let revocation = Revocation {
-            key,
-            by: self.process,
-            requested_at: self.now(),
-            responded_at: None,
-            found_nothing: false,
-        };
-        let index = self.log.lock().revocations.len();
-        self.log.lock().revocations.push(revocation);
-
-        let found_nothing = match self.locker.revoke(self.key(key)).await {
-            Ok(revoked) => revoked.leases == 0,
-            // It has ended leases during a quarantine.
-            Err(error)
-                if error.held().is_some() && error.effect() == leasehold::Effect::Unknown =>
-            {
-                false
-            }
-            Err(_) => return,
-        };
-        let responded_at = Some(self.now());
-        self.log.lock().revocations[index] =
-            Revocation { responded_at, found_nothing, ..revocation };
     }
 }

@@ -66,6 +66,7 @@ impl Worker {
 
         let granted = self.try_twice(&request, is_hasty).await;
         let held = granted.map(|Grant { token, ttl, since }| HeldLease::Direct {
+            id: request.id(),
             token,
             until: since + ttl.get() * 98 / 100,
             runtime: runtime.clone(),

@@ -4,7 +4,7 @@ use leasehold::{ContentionReason, Effect, Error, ErrorKind, Guard, Loss, Release
 
 use super::Worker;
 use crate::{
-    client_log::{Acquisition, EndReason, HeldLease, ReleaseResponse},
+    client_log::{Acquisition, EndReason, HeldLease, KnownLease, ReleaseResponse},
     expectation::{Excuse, UnexpectedResponse},
     share::Share,
 };
@@ -22,6 +22,8 @@ impl LogEntry<'_> {
         let Worker { node, log, .. } = self.worker;
         let index = self.request + position;
         let key = log.lock().acquisitions[index].key;
+        let (id, token) = lease.id_and_token();
+        log.lock().latest_leases.insert(key, KnownLease { acquisition: index, id, token });
         let key = self.worker.key(key);
 
         node.say(format!("request {} holds {key} by token {}", self.request, lease.token()));

@@ -15,6 +15,7 @@ mod holding;
 mod incidents;
 mod jobs;
 mod multi_key;
+mod operator;
 mod planned;
 mod private;
 mod queries;

@@ -17,7 +17,7 @@ impl Worker {
         let share = match request.action {
             Action::Take(share) => share,
             Action::Resume => Share::All,
-            Action::Revoke => return self.revoke_key(key).await,
+            Action::Revoke(how) => return self.revoke(key, how).await,
             Action::Query(query) => return self.query_until(key, query, request.until).await,
         };
 

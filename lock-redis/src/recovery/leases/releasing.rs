@@ -22,6 +22,8 @@ pub(crate) struct Releasing {
     pub(crate) empties_manifest: bool,
     /// The data needed to delete the record, if that is allowed.
     pub(crate) deletes: Option<AsGranted>,
+    /// Whether the table has the lease.
+    pub(crate) is_tracked: bool,
 }
 
 /// Local knowledge that is needed to interpret the response to a release.
@@ -58,7 +60,7 @@ impl Leases {
 
         let empties_manifest = is_published
             && !self.all_held().any(|lease| lease.shard == shard && lease.coverage.sent);
-        Releasing { empties_manifest, deletes }
+        Releasing { empties_manifest, deletes, is_tracked: true }
     }
 
     /// Records that the release of one key was acknowledged. `now` is lazy, since few responses

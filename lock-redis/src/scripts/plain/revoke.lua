@@ -4,14 +4,17 @@
 --   1  the lock key
 -- Arguments (as in `../revoke.lua`; the others are ignored):
 --   3  the channel for revocations
+--   4  the token that the lease must have, or empty for any
 -- Replies:
 --   {how much longer the lease would have lasted, its id}
---   {0} if the key is free
+--   {0} if the key is free, or has no lease with that token
 --   the error `FOREIGN <key>`
 
 local key = KEYS[1]
 local value = redis.call('MGET', key)[1]
 local id, token, _, _, state = string.match(value or '', LEASE_PATTERN)
+
+if ARGV[4] ~= '' and tonumber(token or '') ~= tonumber(ARGV[4]) then return { 0 } end
 
 -- A foreign value is never deleted, since it may not be a lock at all.
 if not id then
@@ -34,6 +37,5 @@ redis.call('DEL', key)
 redis.call('SET', tombstone_key, state,
   'PX', remaining_ms + to_ms({{published_ahead}} + {{tombstone_ttl}}))
 
--- In a Cluster, processes subscribe only to the channel whose messages may name a key.
-redis.pcall('PUBLISH', ARGV[3] .. ({{cluster}} and ':keys' or ''), 'revoked ' .. id)
+announce_revocation(ARGV[3], id)
 return { remaining_ms * 1000, id }

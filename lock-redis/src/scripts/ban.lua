@@ -1,0 +1,16 @@
+-- Keeps leases that were ended by someone else from being reclaimed, and notifies their holders.
+
+-- A holder may miss the message. Reclaims must fail for as long as it may consider the lease valid,
+-- or its manifest may list it, which is this long after the lease's expiry.
+local BAN_MARGIN = {{published_ahead}} + {{tombstone_ttl}}
+
+-- None of the leases would have lasted beyond `expiry`.
+local function ban_reclaims(record, ids, expiry, channel)
+  local tombstones = {}
+  for i, id in ipairs(ids) do
+    -- Unlike a grant, this does not depend on who receives it, so it may be replicated.
+    redis.pcall('PUBLISH', channel .. ':keys', 'revoked ' .. id .. ' ' .. record.key)
+    tombstones[i] = 'revoked ' .. id
+  end
+  add_tombstones(record, tombstones, expiry + BAN_MARGIN)
+end
