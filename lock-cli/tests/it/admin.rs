@@ -150,6 +150,26 @@ fn revoke_terminates_the_holders_command() {
 }
 
 #[test]
+fn revoke_rejects_a_token_that_is_empty_or_no_number() {
+    let env = TestEnv::new();
+    assert_eq!(env.run(&["run", "--min-hold", "1m", "k", "true"]).status, 0);
+
+    for token in ["", "0", "x"] {
+        let output = env.run(&["revoke", "k", "--token", token]);
+        assert!(output.status == 64 && output.stderr.contains("token"), "{output:?}");
+    }
+    assert_eq!(env.run(&["inspect", "-q", "k"]).status, 0);
+}
+
+#[test]
+fn run_accepts_a_label_of_several_lines() {
+    let env = TestEnv::new();
+
+    assert_eq!(env.run(&["run", "--min-hold", "1m", "--label", "a\nb", "k", "true"]).status, 0);
+    assert!(env.run(&["inspect", "k"]).stdout.contains("a b@"));
+}
+
+#[test]
 fn check_reports_an_unsuitable_server() {
     let env = TestEnv::new();
 

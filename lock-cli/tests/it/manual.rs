@@ -356,3 +356,20 @@ fn self_locking_script_is_rejected_inside_a_run_of_its_key() {
     let output = fleet.start("leasehold run -n backup ./backup.sh").wait();
     assert!(output.status == 64 && output.stderr.contains("wait for itself"), "{output:?}");
 }
+
+#[test]
+fn repeated_unlock_of_a_pipeline_spares_the_next_pipeline() {
+    let lock = format!("leasehold run -w 60{}", manual_lines("leasehold run -w 60")[0]);
+    let unlock = format!("leasehold revoke deploy{}", manual_lines("leasehold revoke deploy")[0]);
+
+    with_each(&[&lock], |fleet, lock| {
+        assert_eq!(fleet.status(lock), 0);
+        let next = fleet.start(&format!("mkdir next && cd next && {lock}"));
+
+        assert_eq!((fleet.status(&unlock), next.status()), (0, 0));
+        assert_eq!((fleet.status(&unlock), fleet.status("leasehold inspect -q deploy")), (1, 0));
+
+        assert_eq!(fleet.status(&format!("cd next && {unlock}")), 0);
+        assert_eq!(fleet.status("leasehold inspect -q deploy"), 1);
+    });
+}
