@@ -231,3 +231,59 @@ mod fenced {
         }
     }
 }
+
+#[cfg(all(unix, feature = "__slow_tests"))]
+mod held_by_a_person {
+    use leasehold_memory::MemoryBackend;
+    use leasehold_test_servers::PostgresServer;
+    use tokio_postgres::NoTls;
+
+    include!(concat!(env!("OUT_DIR"), "/take_hold.rs"));
+
+    async fn roll_out() {
+        tokio::task::yield_now().await;
+    }
+
+    async fn connect(server: &PostgresServer) -> anyhow::Result<Client> {
+        let (client, connection) = tokio_postgres::connect(&server.url(), NoTls).await?;
+        tokio::spawn(connection);
+        Ok(client)
+    }
+
+    #[tokio::test]
+    async fn hold_survives_a_restart_and_repeated_calls() -> anyhow::Result<()> {
+        let mut server = PostgresServer::start();
+        server.sql(HOLDS);
+        let db = connect(&server).await?;
+        assert_eq!(take_hold(&db, "state", "1", "first apply").await?, None);
+
+        server.restart();
+        let db = connect(&server).await?;
+        assert_eq!(take_hold(&db, "state", "1", "first apply").await?, None);
+        assert_eq!(take_hold(&db, "state", "2", "next").await?.as_deref(), Some("first apply"));
+
+        end_hold(&db, "state", "1").await?;
+        assert_eq!(take_hold(&db, "state", "2", "next").await?, None);
+        end_hold(&db, "state", "1").await?;
+        assert_eq!(take_hold(&db, "state", "3", "last").await?.as_deref(), Some("next"));
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn freeze_stops_a_deployment_that_was_queued_before_it() -> anyhow::Result<()> {
+        let server = PostgresServer::start();
+        server.sql(HOLDS);
+        let db = connect(&server).await?;
+        let locker = Locker::new(MemoryBackend::new());
+        let running = locker.lock("deploy").await?;
+
+        let mut queued = std::pin::pin!(deploy(&locker, &db));
+        assert!(futures::poll!(&mut queued).is_pending());
+        take_hold(&db, "freeze", "1", "until Monday").await?;
+        drop(running);
+        assert_eq!(queued.await.unwrap_err().to_string(), "frozen: until Monday");
+
+        end_hold(&db, "freeze", "1").await?;
+        deploy(&locker, &db).await
+    }
+}
