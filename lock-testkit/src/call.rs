@@ -105,13 +105,7 @@ impl Response {
 impl Request {
     /// Whether a history has an operation for this call, or needs none.
     pub(crate) const fn fits_a_history(&self) -> bool {
-        !matches!(
-            self,
-            Self::KeepPermits { .. }
-                | Self::Resume(_)
-                | Self::Raise { .. }
-                | Self::RevokeLease { .. }
-        )
+        !matches!(self, Self::KeepPermits { .. } | Self::Resume(_) | Self::Raise { .. })
     }
 
     /// The request, if the call asks for a lease.

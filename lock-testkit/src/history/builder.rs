@@ -193,10 +193,14 @@ fn validate(call: &Call) -> Result<(), HistoryError> {
             request.ttl_ns
         }
         Call::Extend { ttl_ns, .. } => *ttl_ns,
+        Call::RevokeLease { token: 0, .. } => {
+            return Err(contradiction("tokens begin at 1".to_owned()));
+        }
         Call::Downgrade { .. }
         | Call::Release { .. }
         | Call::Inspect { .. }
-        | Call::Revoke { .. } => 1,
+        | Call::Revoke { .. }
+        | Call::RevokeLease { .. } => 1,
     };
     if ttl_ns == 0 {
         return Err(contradiction("a ttl of 0 ns is no lease".to_owned()));

@@ -115,6 +115,13 @@ pub enum Call {
         /// The key.
         key: Arc<str>,
     },
+    /// Removes the lease with this token from a key, or its minimum hold (administration).
+    RevokeLease {
+        /// The key.
+        key: Arc<str>,
+        /// The lease's fencing token.
+        token: u64,
+    },
 }
 
 impl Call {
@@ -127,11 +134,12 @@ impl Call {
             | Self::Downgrade { key, .. }
             | Self::Release { key, .. }
             | Self::Inspect { key }
-            | Self::Revoke { key } => std::slice::from_ref(key),
+            | Self::Revoke { key }
+            | Self::RevokeLease { key, .. } => std::slice::from_ref(key),
         }
     }
 
-    /// Returns the alias of the call's lease, or `None` for `inspect` and `revoke`.
+    /// Returns the alias of the call's lease, or `None` for `inspect` and revocations.
     #[must_use]
     pub fn lease(&self) -> Option<&Arc<str>> {
         match self {
@@ -139,7 +147,7 @@ impl Call {
             Self::Extend { lease, .. }
             | Self::Downgrade { lease, .. }
             | Self::Release { lease, .. } => Some(lease),
-            Self::Inspect { .. } | Self::Revoke { .. } => None,
+            Self::Inspect { .. } | Self::Revoke { .. } | Self::RevokeLease { .. } => None,
         }
     }
 
@@ -152,7 +160,8 @@ impl Call {
             | Self::Downgrade { .. }
             | Self::Release { .. }
             | Self::Inspect { .. }
-            | Self::Revoke { .. } => None,
+            | Self::Revoke { .. }
+            | Self::RevokeLease { .. } => None,
         }
     }
 
@@ -173,6 +182,7 @@ impl Call {
             Self::Release { .. } => "release",
             Self::Inspect { .. } => "inspect",
             Self::Revoke { .. } => "revoke",
+            Self::RevokeLease { .. } => "revoke_lease",
         }
     }
 }

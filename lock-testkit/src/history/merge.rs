@@ -96,7 +96,7 @@ fn prefix_lease(prefix: &str, mut call: Call) -> Call {
         | Call::Release { lease, .. } => {
             *lease = prefixed(prefix, lease);
         }
-        Call::Inspect { .. } | Call::Revoke { .. } => {}
+        Call::Inspect { .. } | Call::Revoke { .. } | Call::RevokeLease { .. } => {}
     }
     call
 }

@@ -80,7 +80,7 @@ pub enum Outcome {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         waiters: Option<usize>,
     },
-    /// `revoke`: the key's live leases were removed.
+    /// `revoke` or `revoke_lease`: the live leases that the call names were removed.
     Revoked {
         /// The number of removed leases.
         leases: usize,
@@ -140,7 +140,7 @@ impl Outcome {
             Self::Lost => matches!(call, Call::Extend { .. } | Call::Downgrade { .. }),
             Self::Released | Self::NotHeld => matches!(call, Call::Release { .. }),
             Self::State { .. } => matches!(call, Call::Inspect { .. }),
-            Self::Revoked { .. } => matches!(call, Call::Revoke { .. }),
+            Self::Revoked { .. } => matches!(call, Call::Revoke { .. } | Call::RevokeLease { .. }),
             Self::Error { .. } => true,
         }
     }

@@ -144,7 +144,9 @@ impl Reader {
                 *lease = self.intern(Arc::clone(lease));
                 *key = self.intern(Arc::clone(key));
             }
-            Call::Inspect { key } | Call::Revoke { key } => *key = self.intern(Arc::clone(key)),
+            Call::Inspect { key } | Call::Revoke { key } | Call::RevokeLease { key, .. } => {
+                *key = self.intern(Arc::clone(key));
+            }
         }
         call
     }

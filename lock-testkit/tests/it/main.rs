@@ -48,6 +48,7 @@ mod real_redis;
 mod recording;
 #[cfg(feature = "__slow_tests")]
 mod redis_plan_syntax;
+mod revoke_lease;
 mod samples;
 #[path = "../../src/searches.rs"]
 mod searches;

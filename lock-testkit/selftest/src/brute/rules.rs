@@ -100,13 +100,7 @@ impl<'a> Rules<'a> {
             events.push((op.invoked, number, What::Invoked));
             events.extend(op.enqueued.map(|stamp| (stamp, number, What::Enqueued)));
             events.extend(op.closed().map(|stamp| (stamp, number, What::Closed)));
-            match op.outcome() {
-                Some(Outcome::Granted { token, .. }) => tokens.push(Some(*token)),
-                Some(Outcome::State { leases, .. }) => {
-                    tokens.extend(leases.iter().map(|view| Some(view.token)));
-                }
-                _ => {}
-            }
+            tokens.extend(shown_tokens(op).into_iter().map(Some));
         }
         events.sort_by_key(|(stamp, _, _)| stamp.index);
         let time = |at_ns| i64::try_from(at_ns).unwrap_or(i64::MAX);
@@ -187,7 +181,7 @@ impl<'a> Rules<'a> {
                         &node.state,
                         node.now,
                         call,
-                        StepEffect::Effect(None),
+                        StepEffect::Effect(self.known_token(call)),
                         queue,
                     );
                     let mut taken = node.clone();
@@ -224,6 +218,13 @@ impl<'a> Rules<'a> {
             _ => {}
         }
         made
+    }
+
+    /// The token of a `revoke_lease`, if an answer shows it on that key.
+    fn known_token(&self, call: &Call) -> Option<u64> {
+        let Call::RevokeLease { key, token } = call else { return None };
+        let mut on_key = self.history.operations().iter().filter(|op| op.call.keys().contains(key));
+        on_key.any(|op| shown_tokens(op).contains(token)).then_some(*token)
     }
 
     /// Marks a timed-out acquire as done, if it can have been refused at this instant or something
@@ -385,6 +386,16 @@ impl<'a> Rules<'a> {
         // An id has one place in the queue, and none once it is granted.
         view.certain = waiting.len();
         view
+    }
+}
+
+/// The tokens that the answer to `op` proves to have been granted.
+fn shown_tokens(op: &Operation) -> Vec<u64> {
+    match (&op.call, op.outcome()) {
+        (_, Some(Outcome::Granted { token, .. }))
+        | (Call::RevokeLease { token, .. }, Some(Outcome::Revoked { leases: 1.. })) => vec![*token],
+        (_, Some(Outcome::State { leases, .. })) => leases.iter().map(|view| view.token).collect(),
+        _ => Vec::new(),
     }
 }
 

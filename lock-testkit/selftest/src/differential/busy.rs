@@ -83,7 +83,7 @@ impl Service {
                 let leases = self.live(now).map(view).into_iter().collect();
                 Some(Outcome::State { leases, waiters: None })
             }
-            Call::Downgrade { .. } | Call::Revoke { .. } => None,
+            Call::Downgrade { .. } | Call::Revoke { .. } | Call::RevokeLease { .. } => None,
         }
     }
 }

@@ -48,6 +48,7 @@ fn lie(op: &mut Operation, choice: u32, amount: u64) {
         Outcome::Lost => Outcome::Extended,
         Outcome::Released => Outcome::NotHeld,
         Outcome::NotHeld => Outcome::Released,
+        Outcome::Revoked { leases: 1 } if choice == 0 => Outcome::Revoked { leases: 0 },
         Outcome::Revoked { leases } => Outcome::Revoked { leases: leases + 1 },
         Outcome::State { mut leases, waiters } => {
             match leases.first_mut() {

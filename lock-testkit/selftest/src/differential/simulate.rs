@@ -114,12 +114,18 @@ impl Service<'_> {
         }
         let lease: Arc<str> = format!("l{}", self.rng.random_range(1..=self.leases)).into();
         let ttl_ns = self.rng.random_range(1..=5);
-        match self.rng.random_range(0..10) {
+        match self.rng.random_range(0..12) {
             0..=3 => Call::Release { lease, key },
             4..=5 => Call::Extend { lease, key, ttl_ns },
             6 => Call::Downgrade { lease, key },
             7..=8 => Call::Inspect { key },
-            _ => Call::Revoke { key },
+            9 => Call::Revoke { key },
+            _ => {
+                // The newest token, one of the two before it, or one that may be granted next.
+                let next = self.state.last_token.get(&key).map_or(1, |last| last + 1);
+                let token = next.saturating_sub(self.rng.random_range(0..=3)).max(1);
+                Call::RevokeLease { key, token }
+            }
         }
     }
 
@@ -222,7 +228,9 @@ impl Service<'_> {
             Call::Downgrade { .. } => vec![Outcome::Downgraded, Outcome::Lost],
             Call::Release { .. } => vec![Outcome::Released, Outcome::NotHeld],
             Call::Inspect { key } => self.readings(key),
-            Call::Revoke { .. } => (0..4).map(|leases| Outcome::Revoked { leases }).collect(),
+            Call::Revoke { .. } | Call::RevokeLease { .. } => {
+                (0..4).map(|leases| Outcome::Revoked { leases }).collect()
+            }
         }
     }
 

@@ -36,8 +36,8 @@ pub struct QueueView {
 pub enum StepEffect<'a> {
     /// It had this outcome.
     Outcome(&'a Outcome),
-    /// Its outcome is unknown, but it took effect. For an acquire, this has the granted token, or
-    /// `None` if no response contains it.
+    /// Its outcome is unknown, but it took effect. For an acquire or a `revoke_lease`, this has the
+    /// token, or `None` if no response contains it.
     Effect(Option<u64>),
 }
 
@@ -174,6 +174,10 @@ impl LockModel {
                     state.leases.retain(|(lease_key, _), _| lease_key != key);
                     next.push(state);
                 }
+            }
+
+            (Call::RevokeLease { key, token }, effect) => {
+                next.extend(after_revoke_lease(state, key, *token, effect));
             }
 
             _ => {}
@@ -356,6 +360,35 @@ impl LockModel {
             }
         }
         state
+    }
+}
+
+/// Returns the states after a `revoke_lease`. If its outcome is unknown and no response contains
+/// its token, it may have ended any lease without a known token.
+fn after_revoke_lease(
+    state: &LockState,
+    key: &Arc<str>,
+    token: u64,
+    effect: StepEffect<'_>,
+) -> Vec<LockState> {
+    let is_named = |lease: &LiveLease| {
+        lease.token.map_or(effect == StepEffect::Effect(None), |known| known == token)
+    };
+    let mut named = state.on(key).filter(|(_, lease)| is_named(lease));
+    let without = |(name, _): (&Arc<str>, _)| {
+        let mut state = state.clone();
+        state.leases.remove(&(Arc::clone(key), Arc::clone(name)));
+        state
+    };
+
+    match effect {
+        StepEffect::Outcome(Outcome::Revoked { leases: 0 }) if named.next().is_none() => {
+            vec![state.clone()]
+        }
+        StepEffect::Outcome(Outcome::Revoked { leases: 1 }) | StepEffect::Effect(_) => {
+            named.map(without).collect()
+        }
+        StepEffect::Outcome(_) => Vec::new(),
     }
 }
 

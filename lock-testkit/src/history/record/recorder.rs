@@ -153,9 +153,11 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
             }
             Request::Inspect(key) => Call::Inspect { key: convert::key(key) },
             Request::Revoke(key) => Call::Revoke { key: convert::key(key) },
+            Request::RevokeLease { key, token } => {
+                Call::RevokeLease { key: convert::key(key), token: token.get() }
+            }
             Request::KeepPermits { .. }
             | Request::Raise { .. }
-            | Request::RevokeLease { .. }
             | Request::Summary(_)
             | Request::List(_) => {
                 return SmallVec::new();

@@ -68,6 +68,7 @@ fn call(call: &Call) -> String {
             format!("{name} {lease} on {keys}")
         }
         Call::Inspect { .. } | Call::Revoke { .. } => format!("{name} {keys}"),
+        Call::RevokeLease { token, .. } => format!("{name} with token {token} on {keys}"),
     };
     escape_controls(&description)
 }

@@ -118,7 +118,7 @@ fn count_expired(history: &History) -> usize {
             (Call::Downgrade { lease, .. }, outcome) if outcome != Some(&Outcome::Lost) => {
                 given_up.insert(lease);
             }
-            (Call::Revoke { key }, _) => {
+            (Call::Revoke { key } | Call::RevokeLease { key, .. }, _) => {
                 revoked.insert(key);
             }
             (call, Some(Outcome::Granted { token, .. })) => {

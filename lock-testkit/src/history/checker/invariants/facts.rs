@@ -144,7 +144,9 @@ impl<'a> Facts<'a> {
                 self.by_lease.entry((key, lease)).or_default().push(op);
             }
             match &op.call {
-                Call::Revoke { .. } if !op.is_void() => {
+                Call::RevokeLease { .. }
+                    if op.outcome() == Some(&Outcome::Revoked { leases: 0 }) => {}
+                Call::Revoke { .. } | Call::RevokeLease { .. } if !op.is_void() => {
                     self.revokes.entry(key).or_default().push(op);
                 }
                 Call::Inspect { .. } => self.inspects.entry(key).or_default().push(op),
@@ -288,7 +290,8 @@ impl<'a> Facts<'a> {
         // Anything that may have ended the lease cuts that interval short.
         let first_invoked = grants.iter().map(|op| op.invoked).min()?;
         let releases = ops.iter().filter(|op| may_end(op));
-        let revokes = self.revokes.get(key).into_iter().flatten();
+        let spares_lease = |op: &Operation| matches!(op.call, Call::RevokeLease { token: named, .. } if named != token);
+        let revokes = self.revokes.get(key).into_iter().flatten().filter(|op| !spares_lease(op));
         for op in releases.chain(revokes) {
             if op.closed().is_none_or(|closed| closed.index > first_invoked.index) {
                 certain_until = certain_until.min(op.invoked.at_ns);

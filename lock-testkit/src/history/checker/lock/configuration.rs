@@ -203,6 +203,11 @@ impl<const W: usize> Configuration<W> {
         self.position(key, lease).ok()
     }
 
+    /// Returns the index of the lease or minimum hold that has `token` on `key`.
+    pub(super) fn find_token(&self, key: u32, token: u64) -> Option<usize> {
+        self.entries.iter().position(|entry| entry.key == key && entry.token == token)
+    }
+
     /// Like [`find`](Self::find), but ignores a lease that was released.
     #[inline]
     pub(super) fn find_held(&self, key: u32, lease: u32) -> Option<usize> {

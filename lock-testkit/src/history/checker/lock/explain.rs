@@ -126,6 +126,11 @@ fn obstacle<const W: usize>(
         }
         OpKind::FailedWait => format!("{lease} still holds the key"),
         OpKind::Revoked { leases } => format!("the number of live leases is not {leases}"),
+        OpKind::RevokedLease { token, leases: 0 } => {
+            format!("the lease with token {token} is live")
+        }
+        OpKind::RevokedLease { token, leases: 1 } => format!("no live lease has token {token}"),
+        OpKind::RevokedLease { .. } => "a token belongs to only one lease".to_owned(),
         _ => "it cannot take effect".to_owned(),
     }
 }

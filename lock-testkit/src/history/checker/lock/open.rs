@@ -96,7 +96,7 @@ impl<const W: usize> OpenOps<W> {
             OpKind::MayExtend { .. } | OpKind::MayDowngrade | OpKind::MayRelease => {
                 self.unknown_by_lease.entry((op.lease, op.class)).or_default().insert(op_index);
             }
-            OpKind::MayRevoke => {
+            OpKind::MayRevoke | OpKind::MayRevokeLease { .. } => {
                 self.unknown_revokes.insert(op_index);
             }
             OpKind::TimedOut { .. } => {
@@ -229,6 +229,7 @@ impl<const W: usize> OpenOps<W> {
                 | OpKind::Lost
                 | OpKind::Released
                 | OpKind::NotHeld => false,
+                OpKind::RevokedLease { token, .. } => token == entry.token,
                 _ => !op.is_uncounted_reader || entry.terms.mode == Mode::Exclusive,
             };
             (observes_others || op.lease == entry.lease) && op.has_key(entry.key)

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use crate::history::{ContentionReason, LeaseView, Mode, OpId, Span};
 
-/// The lease index of `inspect` and `revoke`, which have no lease.
+/// The lease index of `inspect` and of revocations, which have no lease.
 pub(super) const NO_LEASE: u32 = u32::MAX;
 
 /// The terms of a requested or granted lease.
@@ -68,6 +68,10 @@ pub(super) enum OpKind {
     Revoked {
         leases: usize,
     },
+    RevokedLease {
+        token: u64,
+        leases: usize,
+    },
     MayAcquire,
     MayExtend {
         lifetime: Span,
@@ -75,6 +79,9 @@ pub(super) enum OpKind {
     MayDowngrade,
     MayRelease,
     MayRevoke,
+    MayRevokeLease {
+        token: u64,
+    },
 }
 
 /// An operation of a partition.
@@ -121,7 +128,10 @@ impl Op {
     /// fits.
     pub(super) fn is_pure(&self) -> bool {
         match &self.kind {
-            OpKind::Held { .. } | OpKind::Lost | OpKind::TimedOut { .. } => true,
+            OpKind::Held { .. }
+            | OpKind::Lost
+            | OpKind::TimedOut { .. }
+            | OpKind::RevokedLease { leases: 0, .. } => true,
             OpKind::NotHeld => !self.needs_tombstone,
             OpKind::State { leases, .. } => leases.iter().all(|view| view.remaining_ns.is_none()),
             _ => false,
@@ -166,6 +176,7 @@ impl Op {
                 | OpKind::MayDowngrade
                 | OpKind::MayRelease
                 | OpKind::MayRevoke
+                | OpKind::MayRevokeLease { .. }
                 | OpKind::FailedWait
         )
     }
@@ -250,6 +261,11 @@ impl Partition {
 
         *look_back = look_back.saturating_mul(4);
         true
+    }
+
+    /// Whether a response shows that `token` was granted on `key`.
+    pub(super) fn shows_token(&self, key: u32, token: u64) -> bool {
+        self.tokens[key as usize].binary_search(&token).is_ok()
     }
 
     /// Returns the longest possible lifetime of a lease that is not renewed.

@@ -26,6 +26,7 @@ impl<const W: usize> Preconditions<'_, W> {
                     || self.may_reject(config, op_index, None)
             }
             OpKind::Lost | OpKind::NotHeld => config.find_held(op.keys[0], op.lease).is_none(),
+            OpKind::RevokedLease { token, .. } => config.find_token(op.keys[0], *token).is_none(),
             OpKind::State { leases, waiters } => {
                 self.matches_leases(config, op, leases)
                     && waiters

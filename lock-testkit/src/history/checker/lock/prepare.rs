@@ -179,6 +179,7 @@ fn kind_of(op: &Operation, options: &Options, quarantined: bool) -> Option<OpKin
         Call::Downgrade { .. } => Some(OpKind::MayDowngrade),
         Call::Release { .. } => Some(OpKind::MayRelease),
         Call::Revoke { .. } => Some(OpKind::MayRevoke),
+        Call::RevokeLease { token, .. } => Some(OpKind::MayRevokeLease { token: *token }),
         Call::Inspect { .. } => None,
     };
 
@@ -207,7 +208,10 @@ fn kind_of(op: &Operation, options: &Options, quarantined: bool) -> Option<OpKin
         Some(Outcome::State { leases, waiters }) => {
             Some(OpKind::State { leases: leases.clone(), waiters: *waiters })
         }
-        Some(Outcome::Revoked { leases }) => Some(OpKind::Revoked { leases: *leases }),
+        Some(&Outcome::Revoked { leases }) => Some(match op.call {
+            Call::RevokeLease { token, .. } => OpKind::RevokedLease { token, leases },
+            _ => OpKind::Revoked { leases },
+        }),
     }
 }
 
@@ -362,6 +366,9 @@ impl<'a> PartitionBuilder<'a> {
                 self.partition.tokens[keys[0] as usize]
                     .extend(leases.iter().map(|view| view.token));
             }
+            OpKind::RevokedLease { token, leases: 1.. } => {
+                self.partition.tokens[keys[0] as usize].push(*token);
+            }
             _ => {}
         }
     }
@@ -441,12 +448,16 @@ impl<'a> PartitionBuilder<'a> {
     }
 }
 
-/// Returns the keys on which the number of leases is observable, through a permit limit or the
-/// result of a `revoke`.
+/// Returns the keys on which the number of leases is observable, through a permit limit, the
+/// result of a `revoke`, or a `revoke_lease` that may end one of several unseen leases.
 fn counted_keys(partition: &Partition) -> BTreeSet<u32> {
     let is_counted = |op: &&Op| {
         let limited = |terms: LeaseTerms| matches!(terms.mode, Mode::Shared { limit: Some(_) });
-        matches!(op.kind, OpKind::Revoked { .. }) || op.terms.is_some_and(limited)
+        match op.kind {
+            OpKind::Revoked { .. } => true,
+            OpKind::MayRevokeLease { token } => !partition.shows_token(op.keys[0], token),
+            _ => op.terms.is_some_and(limited),
+        }
     };
     partition.ops.iter().filter(is_counted).flat_map(|op| op.keys.iter().copied()).collect()
 }

@@ -115,6 +115,13 @@ impl<'a, const W: usize> Transitions<'a, W> {
                     self.revoke(next(), op.keys[0]);
                 }
             }
+            OpKind::RevokedLease { token, leases: 1 } => {
+                if let Some(entry) = self.from.find_token(op.keys[0], *token) {
+                    let mut next = next();
+                    next.remove_lease(entry);
+                    self.successors.push(next);
+                }
+            }
             _ => {}
         }
     }

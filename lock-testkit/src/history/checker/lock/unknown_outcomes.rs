@@ -109,11 +109,37 @@ impl<const W: usize> Transitions<'_, W> {
 
     /// Lets a revocation with an unknown outcome take effect, if its key is locked.
     pub(super) fn unseen_revocation(&mut self, op_index: u32) {
-        let key = self.op(op_index).keys[0];
+        let op = self.op(op_index);
+        let key = op.keys[0];
+        if let OpKind::MayRevokeLease { token } = op.kind {
+            return self.unseen_lease_revocation(op_index, key, token);
+        }
+
         if !self.is_used(op_index) && self.from.entries.iter().any(|entry| entry.key == key) {
             let mut next = self.from.clone();
             insert_sorted(&mut next.used, op_index);
             self.revoke(next, key);
+        }
+    }
+
+    /// Lets a `revoke_lease` with an unknown outcome end the lease with `token`. If no response
+    /// shows that token, it may belong to any lease whose token is unseen.
+    fn unseen_lease_revocation(&mut self, op_index: u32, key: u32, token: u64) {
+        if self.is_used(op_index) {
+            return;
+        }
+
+        let is_shown = self.preconditions.partition.shows_token(key, token);
+        for (index, entry) in self.from.entries.iter().enumerate() {
+            let may_have_token = entry.token == token || (entry.token == UNSEEN_TOKEN && !is_shown);
+            if entry.key == key && may_have_token {
+                self.within_budget(|this| {
+                    let mut next = this.from.clone();
+                    insert_sorted(&mut next.used, op_index);
+                    next.remove_lease(index);
+                    this.successors.push(next);
+                });
+            }
         }
     }
 

@@ -115,17 +115,22 @@ impl<'a> BarBuilder<'a> {
                     self.add_end(op, key, bar, End::Released);
                 }
             }
-            Call::Revoke { key } => {
-                let from_key = (&**key, "")..;
-                let of_key =
-                    self.open.range(from_key).take_while(|((bar_key, _), _)| *bar_key == &**key);
-                let bars: Vec<usize> = of_key.map(|(_, bar)| *bar).collect();
-                for bar in bars {
-                    self.bars[bar].more.push(op.id.0);
-                    self.add_end(op, key, bar, End::Revoked);
-                }
-            }
+            Call::Revoke { key } => self.add_revocation(op, key, None),
+            Call::RevokeLease { .. } if op.outcome() == Some(&Outcome::Revoked { leases: 0 }) => {}
+            Call::RevokeLease { key, token } => self.add_revocation(op, key, Some(*token)),
             Call::Inspect { .. } => {}
+        }
+    }
+
+    /// Ends the bars of `key`, or only the one with `token`.
+    fn add_revocation(&mut self, op: &Operation, key: &'a str, token: Option<u64>) {
+        let of_key = self.open.range((key, "")..).take_while(|((bar_key, _), _)| *bar_key == key);
+        let is_named = |bar: &usize| token.is_none_or(|token| self.bars[*bar].token == token);
+        let bars: Vec<usize> = of_key.map(|(_, bar)| *bar).filter(is_named).collect();
+
+        for bar in bars {
+            self.bars[bar].more.push(op.id.0);
+            self.add_end(op, key, bar, End::Revoked);
         }
     }
 

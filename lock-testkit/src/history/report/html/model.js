@@ -132,7 +132,7 @@ function details(op) {
     ["returned", op.returned && `${instant(op.returned.at)}, after ${span(op.returned.at - op.invoked.at)}`],
     ["deadline", op.deadline && instant(since(op.deadline))],
     ["no effect after", op.settled && instant(op.settled.at)],
-    ["token", bar && String(bar.token)],
+    ["token", String(bar?.token ?? request.token ?? "")],
     ["earliest end", bar && instant(bar.surely)],
     ["latest end", bar && bar.possibly > bar.surely && instant(bar.possibly)],
     ["ended", bar && ends[bar.end]],

@@ -119,6 +119,27 @@ fn revoke_ends_all_bars_of_its_key_and_no_others() {
 }
 
 #[test]
+fn revoke_lease_ends_only_the_bar_that_it_removed() {
+    let read_lock = |lease: &str, token| {
+        let mode = Mode::Shared { limit: None };
+        let request = LeaseRequest { mode, ..LeaseRequest::exclusive(lease, "k", 100) };
+        (0, 0, Call::TryAcquire(request), Outcome::Granted { token, ttl_ns: 100 })
+    };
+    let revoke_lease = |at, token, leases| {
+        (at, at, Call::RevokeLease { key: "k".into(), token }, Outcome::Revoked { leases })
+    };
+    let rows = vec![
+        read_lock("c1.1", 1),
+        read_lock("c1.2", 2),
+        revoke_lease(20, 2, 1),
+        revoke_lease(100, 1, 0),
+    ];
+
+    let ends: Vec<End> = bars(rows, Slack::EXACT).iter().map(|bar| bar.end).collect();
+    assert_eq!(ends, [End::Expired, End::Revoked]);
+}
+
+#[test]
 fn min_hold_keeps_the_key_after_release() {
     let with_min_hold = |min_hold_ns| {
         let request = LeaseRequest { min_hold_ns, ..LeaseRequest::exclusive("c1.1", "k", 100) };
