@@ -175,7 +175,8 @@ impl World {
         let state = self.state();
         let clock_change = state.server.last_clock_change;
         let data_loss = state.server.last_data_loss;
-        let revoked = state.claims.revoked.get(key).copied();
+        let grant = state.grants.get(&(key.clone(), token));
+        let revoked = grant.and_then(|grant| state.claims.revoked.get(&grant.id)).copied();
         let longest_ttl = state.server.longest_ttl;
         drop(state);
 

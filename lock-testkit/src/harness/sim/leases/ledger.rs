@@ -11,8 +11,8 @@ use crate::harness::sim::outcome::accesses::Caller;
 #[derive(Debug, Default)]
 pub(in crate::harness::sim) struct Claims {
     pub(in crate::harness::sim) all: Vec<Claim>,
-    /// When each key was last revoked.
-    pub(in crate::harness::sim) revoked: BTreeMap<LockKey, Timestamp>,
+    /// When each lease was last revoked.
+    pub(in crate::harness::sim) revoked: BTreeMap<LeaseId, Timestamp>,
 }
 
 /// Returns until when, on its own clock, a client considers its lease valid, or `None` if it no

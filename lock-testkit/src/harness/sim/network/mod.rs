@@ -361,16 +361,7 @@ impl RevocationListener for RevocationBroadcast {
         let Some(world) = self.0.upgrade() else { return };
         let now = world.now();
         let mut state = world.state();
-
-        let keys: Vec<_> = state
-            .grants
-            .iter()
-            .filter(|(_, grant)| grant.id == id)
-            .map(|((key, _), _)| key.clone())
-            .collect();
-        for key in keys {
-            state.claims.revoked.insert(key, now);
-        }
+        state.claims.revoked.insert(id, now);
 
         for client in (1..).take(state.client_hosts.len()) {
             let at = now + state.random_latency(world.settings.latency);

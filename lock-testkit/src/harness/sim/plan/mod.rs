@@ -125,7 +125,7 @@ pub(crate) enum Operation {
     Release,
     /// `inspect`.
     Inspect,
-    /// `revoke`.
+    /// `revoke`: of a key, or of one lease by its token.
     Revoke,
     /// `request`: any of them.
     Any,
