@@ -143,6 +143,11 @@ impl Observer {
                 self.dequeue(number);
             }
             (Operation::Revoke, _) => self.leases.clear(),
+            (Operation::RevokeLease { token }, Outcome::Revoke(revoked)) => {
+                let named = self.leases.extract_if(.., |_, lease| lease.token == *token);
+                let live = named.filter(|(_, lease)| now < lease.ends_at(now)).count();
+                assert_eq!(revoked.leases, live, "G4: revoke_lease");
+            }
             _ => {}
         }
     }
@@ -197,7 +202,9 @@ fn changed_nothing(operation: &Operation, outcome: &Outcome) -> bool {
         Outcome::Downgrade(downgrade) => *downgrade != Ok(Downgrade::Downgraded),
         Outcome::Release(release) => *release == Release::NotHeld,
         Outcome::Done => matches!(operation, Operation::Leave { .. }),
-        Outcome::Revoke(_) => false,
+        Outcome::Revoke(revoked) => {
+            matches!(operation, Operation::RevokeLease { .. }) && revoked.leases == 0
+        }
     }
 }
 
@@ -217,6 +224,8 @@ pub(crate) enum Verb {
     Release,
     Leave,
     Revoke,
+    /// Names the last token of the step's id, or the first token if it has none.
+    RevokeLease,
     Tick,
 }
 
@@ -242,7 +251,7 @@ fn ttl_secs(seconds: u64) -> Ttl {
     Ttl::new(Duration::from_secs(seconds)).unwrap()
 }
 
-fn operation(number: u8, verb: &Verb, now: Timestamp) -> Operation {
+fn operation(number: u8, verb: &Verb, observer: &Observer, now: Timestamp) -> Operation {
     let request = request_of(number);
     let id = request.id();
     match verb {
@@ -253,6 +262,10 @@ fn operation(number: u8, verb: &Verb, now: Timestamp) -> Operation {
         Verb::Release => Operation::Release { id },
         Verb::Leave => Operation::Leave { id },
         Verb::Revoke => Operation::Revoke,
+        Verb::RevokeLease => {
+            let own = observer.leases.get(&number).map(|lease| lease.token);
+            Operation::RevokeLease { token: own.unwrap_or(FencingToken::new(1).unwrap()) }
+        }
         Verb::Tick => Operation::Tick,
     }
 }
@@ -278,7 +291,7 @@ pub(crate) fn assert_guarantees(steps: impl IntoIterator<Item = Step>) {
             Step::Do(number, verb) => (number, verb),
         };
 
-        let operation = operation(number, &verb, now);
+        let operation = operation(number, &verb, &observer, now);
         let (outcome, granted) = state.apply(now, &operation);
         if matches!(outcome, Outcome::Acquire(Ok(Turn::TimedOut(_)))) {
             observer.dequeue(number);

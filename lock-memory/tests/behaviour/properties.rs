@@ -25,6 +25,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         4 => Just(Verb::Release),
         1 => Just(Verb::Leave),
         1 => Just(Verb::Revoke),
+        2 => Just(Verb::RevokeLease),
         1 => Just(Verb::Tick),
     ];
 
