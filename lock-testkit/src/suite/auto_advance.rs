@@ -115,6 +115,7 @@ async fn make_each_call(backend: &impl LockBackend) -> Result<()> {
             Request::Raise { key: key.clone(), id, token },
             Request::Downgrade { key: key.clone(), id },
             Request::KeepPermits { key: key.clone(), id, permits: 1 },
+            Request::RevokeLease { key: key.clone(), token },
             Request::Revoke(key.clone()),
         ];
         let _result = calls[index].send_to(backend).await;

@@ -45,6 +45,12 @@ impl Calls {
                 Some(admin) => admin.revoke(key).await.map(|done| Outcome::Revoked(done.leases)),
                 None => Err(Error::unsupported("revocation")),
             },
+            Operation::RevokeLease { key, token } => match backend.admin() {
+                Some(admin) => {
+                    admin.revoke_lease(key, *token).await.map(|done| Outcome::Revoked(done.leases))
+                }
+                None => Err(Error::unsupported("revocation")),
+            },
             Operation::Cancel { id, .. } => {
                 self.cancel(*id).await;
                 Ok(Outcome::Nothing)

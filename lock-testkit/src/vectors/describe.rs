@@ -26,6 +26,9 @@ pub(super) fn step(step: &Step, mapping: &Mapping) -> String {
         Operation::Release { key, id } => format!("release {}", lease(key, *id, mapping)),
         Operation::Cancel { key, id } => format!("drop the wait of {}", lease(key, *id, mapping)),
         Operation::Revoke { key } => format!("revoke {}", mapping.key_name(key)),
+        Operation::RevokeLease { key, token } => {
+            format!("revoke_lease {} with token {token}", mapping.key_name(key))
+        }
         Operation::Tick => "look".to_owned(),
     };
     format!("at {:?}: {what}", step.at)

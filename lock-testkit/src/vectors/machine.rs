@@ -84,6 +84,13 @@ pub enum Operation {
         /// The key.
         key: LockKey,
     },
+    /// Removes one lease from a key, or its minimum hold.
+    RevokeLease {
+        /// The key.
+        key: LockKey,
+        /// A token that the machine has granted, or one that is greater than all of those.
+        token: FencingToken,
+    },
     /// A waiter gives up: its future is dropped.
     Cancel {
         /// The key it waits for.

@@ -59,7 +59,13 @@ impl Runner<'_> {
         {
             self.keys.insert(request.id(), request.keys().to_vec());
         }
-        let Answer { outcome, mut events } = machine.apply(step.at, &step.operation).await;
+
+        let mut operation = step.operation.clone();
+        if let Operation::RevokeLease { token, .. } = &mut operation {
+            *token = self.tokens.resolve(*token);
+        }
+
+        let Answer { outcome, mut events } = machine.apply(step.at, &operation).await;
         while events.len() < step.then.len()
             && let Some(late) = machine.later().await
         {

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use leasehold::{Error, Holder, LeaseId, Limit, LockKey, Mode, Ttl, backend::AcquireRequest};
+use leasehold::{
+    Error, FencingToken, Holder, LeaseId, Limit, LockKey, Mode, Ttl, backend::AcquireRequest,
+};
 use serde::Deserialize;
 
 use super::Operation;
@@ -62,6 +64,7 @@ impl Mapping {
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     pub(super) at: Duration,
+    /// A token in this is still its label, since the real one is only known during a run.
     pub(super) operation: Operation,
     pub(super) expect: Expected,
     pub(super) then: Vec<ExpectedEvent>,
@@ -121,6 +124,11 @@ enum Action {
     Revoke {
         #[serde(default = "default_key")]
         key: String,
+    },
+    RevokeLease {
+        #[serde(default = "default_key")]
+        key: String,
+        token: u32,
     },
     Cancel {
         #[serde(default = "default_key")]
@@ -214,6 +222,11 @@ impl Action {
                 Operation::Release { key: mapping.key(key)?, id: mapping.id(id) }
             }
             Self::Revoke { key } => Operation::Revoke { key: mapping.key(key)? },
+            Self::RevokeLease { key, token } => Operation::RevokeLease {
+                key: mapping.key(key)?,
+                token: FencingToken::new(u64::from(*token))
+                    .ok_or_else(|| Error::invalid("token", token, "at least 1"))?,
+            },
             Self::Cancel { key, id } => {
                 Operation::Cancel { key: mapping.key(key)?, id: mapping.id(id) }
             }

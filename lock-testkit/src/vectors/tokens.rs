@@ -36,6 +36,14 @@ impl Tokens {
         Ok(())
     }
 
+    /// Returns the token of this label. If the label has not been granted, returns the token after
+    /// the greatest so far.
+    pub(super) fn resolve(&self, label: FencingToken) -> FencingToken {
+        let granted = u32::try_from(label.get()).ok().and_then(|label| self.by_label.get(&label));
+        let unused = || FencingToken::new(self.by_label.values().max()?.get().saturating_add(1));
+        granted.copied().or_else(unused).unwrap_or(label)
+    }
+
     /// Checks that no other token was granted under this label.
     pub(super) fn check(&self, label: u32, token: FencingToken) -> Result<(), String> {
         match self.by_label.get(&label) {

@@ -113,4 +113,7 @@ bugs! {
     InspectShowsWholeTtl "inspect_shows_whole_ttl" "G8" Programs, "Inspect shows what was asked as what remains.";
     RevokeLeavesOne "revoke_leaves_one" "G8" Programs, "A revocation of shared leases leaves the last one.";
     RevokeSparesHolds "revoke_spares_holds" "G8" Programs, "A revocation leaves a lease under its minimum hold.";
+    RevokeLeaseIgnoresToken "revoke_lease_ignores_token" "G4" Programs, "A revocation by token ends the oldest lease if none has that token.";
+    RevokeLeaseSparesHolds "revoke_lease_spares_holds" "G8" Programs, "A revocation by token does not find a lease of which only the minimum hold is left.";
+    RevokeLeaseEndsAllShared "revoke_lease_ends_all_shared" "G4" Programs, "A revocation by token ends all shared leases of the key.";
 }

@@ -77,6 +77,19 @@ pub(crate) async fn g2_a_resumed_lease_has_a_greater_token_and_its_new_holder(tr
     assert!(trial.assert_free(&original.key).await.grant.token > resumed.grant.token);
 }
 
+pub(crate) async fn g4_a_resumed_lease_is_revoked_only_by_its_new_token(trial: &Trial) {
+    let Some(handover) = Handover::require(trial) else { return };
+    let original = handover.expect_detached().await;
+    let resumed = handover.expect_resumed(&original, &handover.receiver(&original)).await;
+
+    assert_eq!(trial.revoke_lease(&original).await, 0);
+    assert_eq!(handover.detach(&resumed, trial.long_ttl()).await, Extension::Extended);
+
+    assert_eq!(trial.revoke_lease(&resumed).await, 1);
+    handover.assert_not_resumable(&resumed).await;
+    assert!(trial.assert_free(&original.key).await.grant.token > resumed.grant.token);
+}
+
 pub(crate) async fn g1_of_many_who_resume_a_lease_one_gets_it(trial: &Trial) {
     let Some(handover) = Handover::require(trial) else { return };
     let original = handover.expect_detached().await;

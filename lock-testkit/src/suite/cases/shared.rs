@@ -1,8 +1,13 @@
 //! Shared leases (G1): permits are counted exactly, and never exceed the limit.
 
+use std::sync::Arc;
+
 use leasehold::{ErrorKind, Limit, Mode, Release, backend::TryAcquire};
 
-use crate::suite::trial::{Trial, with_mode};
+use crate::suite::{
+    sequence::RevocationLog,
+    trial::{Trial, with_mode},
+};
 
 pub(crate) async fn g1_racing_tries_never_exceed_the_limit(trial: &Trial) {
     let key = trial.key("a");
@@ -56,4 +61,20 @@ pub(crate) async fn g1_unlimited_permits_do_not_overflow(trial: &Trial) {
     }
 
     trial.expect_held(&trial.shared_request(&key, u32::MAX, 1)).await;
+}
+
+/// Notifications are best effort, so the revoked holder need not get one.
+pub(crate) async fn g4_a_revocation_by_token_notifies_no_other_holder(trial: &Trial) {
+    let log = Arc::<RevocationLog>::default();
+    trial.admin().watch_revocations(Arc::downgrade(&log) as _);
+
+    let key = trial.key("a");
+    let spared = trial.expect_granted(&trial.read_request(&key)).await;
+    let revoked = trial.expect_granted(&trial.read_request(&key)).await;
+
+    assert_eq!(trial.revoke_lease(&revoked).await, 1);
+    assert_eq!(trial.revoke_lease(&revoked).await, 0);
+    assert_eq!(trial.release(&spared).await, Release::Released);
+    trial.settle_fully().await;
+    assert!(!log.0.lock().contains(&spared.id), "{spared:?} was reported as revoked, and was not");
 }

@@ -85,13 +85,9 @@ pub(crate) async fn g1_the_last_of_many_readers_keeps_a_writer_out(trial: &Trial
 
 pub(crate) async fn g1_a_revocation_removes_many_readers(trial: &Trial) {
     let check = async {
-        let Some(admin) = trial.backend.admin() else {
-            panic!("the backend declares `revoke` but has no admin()");
-        };
-
         let key = trial.key("a");
         expect_many_readers(trial, &key).await;
-        assert_eq!(expect_ok(admin.revoke(&key).await).leases, MANY);
+        assert_eq!(expect_ok(trial.admin().revoke(&key).await).leases, MANY);
         trial.assert_free(&key).await;
     };
 

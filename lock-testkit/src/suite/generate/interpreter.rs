@@ -1,13 +1,14 @@
 //! Executes the steps of a program against a backend.
 //!
-//! Results are ignored here. The backend is wrapped in a recorder, whose history is checked later.
+//! Results are not checked here. The backend is wrapped in a recorder, whose history is checked
+//! later.
 
-use std::{future::Future, time::Duration};
+use std::{collections::BTreeMap, future::Future, time::Duration};
 
 use leasehold::{
     __internal::Mutex,
-    LeaseId, Limit, LockBackend, LockKey, Mode, Result, Runtime, Timestamp, Ttl,
-    backend::{AcquireRequest, ExtendRequest},
+    FencingToken, LeaseId, Limit, LockBackend, LockKey, Mode, Result, Runtime, Timestamp, Ttl,
+    backend::{Acquire, AcquireRequest, ExtendRequest, TryAcquire},
     timeout_at,
 };
 
@@ -107,6 +108,8 @@ pub(super) struct Interpreter<'a> {
     ids: Ids,
     /// Each client's acquires so far, in order.
     acquisitions: Mutex<Vec<Vec<Acquisition>>>,
+    /// The last token that was received for each id.
+    tokens: Mutex<BTreeMap<LeaseId, FencingToken>>,
 }
 
 impl<'a> Interpreter<'a> {
@@ -116,6 +119,7 @@ impl<'a> Interpreter<'a> {
             keys,
             ids,
             acquisitions: Mutex::new(vec![Vec::new(); program.clients.len()]),
+            tokens: Mutex::new(BTreeMap::new()),
         }
     }
 
@@ -196,6 +200,14 @@ impl<'a> Interpreter<'a> {
                     canceller.call(admin.revoke(self.keys.get(*key))).await;
                 }
             }
+            Action::RevokeLease(lease) => {
+                let (id, keys) = self.resolve(*lease);
+                let token = self.tokens.lock().get(&id).copied();
+                let Some((admin, token)) = backend.admin().zip(token) else { return };
+                for key in &keys {
+                    canceller.call(admin.revoke_lease(key, token)).await;
+                }
+            }
         }
     }
 
@@ -215,13 +227,21 @@ impl<'a> Interpreter<'a> {
         };
         let Ok(request) = request(self.keys, id, spec) else { return };
 
-        match wait {
-            None => canceller.call(backend.try_acquire(&request)).await,
-            Some(wait) => {
-                let deadline = backend.runtime().now() + wait;
-                canceller.call(backend.acquire(&request, deadline)).await;
-            }
-        }
+        let call = async {
+            let grant = match wait {
+                None => match backend.try_acquire(&request).await {
+                    Ok(TryAcquire::Granted(grant)) => grant,
+                    _ => return,
+                },
+                Some(wait) => match backend.acquire(&request, backend.runtime().now() + wait).await
+                {
+                    Ok(Acquire::Granted(grant)) => grant,
+                    _ => return,
+                },
+            };
+            self.tokens.lock().insert(id, grant.token);
+        };
+        canceller.call(call).await;
     }
 
     /// Extends `lease` on each of its keys, in one batch if it has several and the backend can.

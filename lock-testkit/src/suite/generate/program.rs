@@ -40,14 +40,15 @@ const MAX_DELAY: Duration = Duration::from_hours(1);
 /// | `wait KEYS MODE TTL TIMEOUT` | Calls `acquire` with a new id. |
 /// | `again LEASE`, `again LEASE TIMEOUT` | Retries an acquire with the same id. Append `other` to change its mode. |
 /// | `extend LEASE TTL`, `downgrade LEASE`, `release LEASE` | Makes that call on each key of the lease. |
+/// | `revoke-lease LEASE` | Revokes each key of the lease by its token. It does nothing if no grant has been received. |
 /// | `look KEY`, `revoke KEY` | Inspects or revokes the key. |
 ///
 /// - `KEYS` are letters from `a` to `h`.
 /// - `MODE` is `x` (exclusive), `s` (shared) or `s3` (shared with a limit of 3). Append `*2` for
 ///   two permits.
 /// - `LEASE` is a client's number, counted from 1, and refers to its latest acquire. Each `-` after
-///   the number goes back by one. If there is no such lease, `again` does nothing and other steps
-///   use an unknown id.
+///   the number goes back by one. If there is no such lease, `again` and `revoke-lease` do
+///   nothing, and other steps use an unknown id.
 /// - `+TIME` before a step delays it, and `cut TIME` after a step cancels its call after that time.
 /// - `link SEED DELAY LOSS /` before the clients delays each message by up to `DELAY`, and loses
 ///   `LOSS` in 1,000.
@@ -116,6 +117,8 @@ pub enum Action {
     Look(u8),
     /// Revokes the key with this index.
     Revoke(u8),
+    /// Revokes a lease on each of its keys, by the last token that was received for it.
+    RevokeLease(LeaseRef),
 }
 
 /// The parameters of an acquire.
@@ -164,7 +167,8 @@ impl Program {
                 Action::Again { .. }
                 | Action::Extend(..)
                 | Action::Downgrade(_)
-                | Action::Release(_) => 0,
+                | Action::Release(_)
+                | Action::RevokeLease(_) => 0,
             }
         })
     }
@@ -208,9 +212,10 @@ impl Step {
         let (lease, timeout) = match self.action {
             Action::Wait(_, timeout) => (None, Some(timeout)),
             Action::Again { lease, wait, .. } => (Some(lease), wait),
-            Action::Extend(lease, _) | Action::Downgrade(lease) | Action::Release(lease) => {
-                (Some(lease), None)
-            }
+            Action::Extend(lease, _)
+            | Action::Downgrade(lease)
+            | Action::Release(lease)
+            | Action::RevokeLease(lease) => (Some(lease), None),
             Action::Try(_) | Action::Look(_) | Action::Revoke(_) => (None, None),
         };
 

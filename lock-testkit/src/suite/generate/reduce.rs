@@ -98,7 +98,8 @@ fn simplify_action(action: &mut Action) {
         | Action::Downgrade(_)
         | Action::Release(_)
         | Action::Look(_)
-        | Action::Revoke(_) => {}
+        | Action::Revoke(_)
+        | Action::RevokeLease(_) => {}
     }
 }
 

@@ -117,7 +117,11 @@ pub(super) fn scaled(mut program: Program, factor: u32) -> Program {
             Action::Wait(spec, wait) => times.extend([&mut spec.ttl, &mut spec.hold, wait]),
             Action::Again { wait, .. } => times.extend(wait),
             Action::Extend(_, ttl) => times.push(ttl),
-            Action::Downgrade(_) | Action::Release(_) | Action::Look(_) | Action::Revoke(_) => {}
+            Action::Downgrade(_)
+            | Action::Release(_)
+            | Action::Look(_)
+            | Action::Revoke(_)
+            | Action::RevokeLease(_) => {}
         }
 
         times.into_iter().for_each(|time| *time *= factor);

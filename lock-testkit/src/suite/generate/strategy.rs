@@ -143,6 +143,7 @@ enum Verb {
     Downgrade,
     Look,
     Revoke,
+    RevokeLease,
 }
 
 /// The common verbs. The simplest come first, because proptest shrinks towards the front.
@@ -169,8 +170,9 @@ const VERBS: [Verb; 20] = [
     Verb::Revoke,
 ];
 
-/// The rare verbs, which replace the common one in 4 of 32 steps.
-const RARE_VERBS: [Verb; 4] = [Verb::Downgrade, Verb::Again, Verb::WaitAgain, Verb::AgainOther];
+/// The rare verbs, which replace the common one in 5 of 32 steps.
+const RARE_VERBS: [Verb; 5] =
+    [Verb::RevokeLease, Verb::Downgrade, Verb::Again, Verb::WaitAgain, Verb::AgainOther];
 
 /// Think times, as `(quarters of the TTL, offset in milliseconds)`.
 const THINK_TIMES: [(u32, i64); 9] =
@@ -187,7 +189,7 @@ const LEASES: [(usize, usize); 8] =
 #[derive(Clone, Debug)]
 struct RawStep {
     verb: Verb,
-    /// Values from 28 select one of the rare verbs instead.
+    /// Values from 27 select one of the rare verbs instead.
     rare: u8,
     think: (u32, i64),
     /// Replaces some think times outside the grid profile, scaled to at most 1.5 TTLs.
@@ -264,6 +266,7 @@ impl StepBuilder {
             Verb::Downgrade => Action::Downgrade(lease),
             Verb::Look => Action::Look(self.key(raw)),
             Verb::Revoke => Action::Revoke(self.key(raw)),
+            Verb::RevokeLease => Action::RevokeLease(lease),
         };
 
         Step { think: self.think(raw), action, cut: self.cut(raw) }
@@ -271,7 +274,7 @@ impl StepBuilder {
 
     /// Returns the verb of `raw`, or sometimes one that better suits the program's focus.
     fn verb(&self, raw: &RawStep) -> Verb {
-        if let Some(rare) = RARE_VERBS.get(usize::from(raw.rare).wrapping_sub(28)) {
+        if let Some(rare) = RARE_VERBS.get(usize::from(raw.rare).wrapping_sub(27)) {
             // On a real server, two calls must not wait with the same id, because the checker could
             // not tell which of them has the lease.
             let waits = *rare == Verb::WaitAgain && self.profile == Profile::Real;

@@ -53,7 +53,7 @@ impl Player<'_> {
             return self.finish_round(&events).await;
         }
 
-        // Revocations get no waiters. One whose grant is revoked before it learns of it may either
+        // A `revoke` gets no waiters. One whose grant is revoked before it learns of it may either
         // return the grant or keep waiting, so the model could not predict its result.
         let can_queue = trial.has(Capability::Queue) && verb != Verb::Revoke;
         let waiters = if can_queue { rng.choose([0, 0, 1, 1, 2]) } else { 0 };

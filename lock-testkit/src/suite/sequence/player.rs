@@ -56,7 +56,7 @@ pub(super) struct Player<'a> {
 
 /// The ids that the backend has reported as revoked.
 #[derive(Debug, Default)]
-pub(super) struct RevocationLog(pub(super) Mutex<Vec<LeaseId>>);
+pub(in crate::suite) struct RevocationLog(pub(in crate::suite) Mutex<Vec<LeaseId>>);
 
 impl RevocationListener for RevocationLog {
     fn revoked(&self, id: LeaseId) {
@@ -230,7 +230,7 @@ impl<'a> Player<'a> {
         let trial = self.trial;
         let from = trial.moment();
 
-        // A delayed duplicate of an acquire or a revocation could affect a later state of the key.
+        // A delayed duplicate of an acquire or a `revoke` could affect a later state of the key.
         let dropped = !matches!(call, Request::TryAcquire(_) | Request::Revoke(_)) && rng.one_in(5);
         if dropped {
             description += &format!(" (first {})", self.start_and_drop(call, rng).await);

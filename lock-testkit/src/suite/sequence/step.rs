@@ -84,7 +84,7 @@ const WEIGHTS: [(Verb, usize, usize); 18] = [
     (Verb::Resume, 2, 1),
     (Verb::Release, 3, 3),
     (Verb::Revoke, 1, 1),
-    (Verb::RevokeLease, 0, 0),
+    (Verb::RevokeLease, 2, 1),
     (Verb::List, 2, 0),
     (Verb::Metadata, 1, 0),
 ];

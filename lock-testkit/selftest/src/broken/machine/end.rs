@@ -202,12 +202,19 @@ impl Key {
     }
 
     fn revoke_lease(&mut self, token: u64) -> usize {
-        let Some(place) = self.leases.iter().position(|lease| lease.token == token) else {
-            return 0;
-        };
+        let spares_holds = self.has(Bug::RevokeLeaseSparesHolds);
+        let named = self
+            .leases
+            .iter()
+            .position(|lease| lease.token == token && !(spares_holds && lease.released));
+        let takes_any = self.has(Bug::RevokeLeaseIgnoresToken) && !self.leases.is_empty();
+        let Some(place) = named.or(takes_any.then_some(0)) else { return 0 };
 
         self.before = self.leases.clone();
         self.leases.remove(place);
+        if self.has(Bug::RevokeLeaseEndsAllShared) {
+            self.leases.clear();
+        }
         1
     }
 }

@@ -111,6 +111,7 @@ fn parse_action(words: &mut Words<'_>) -> Result<Action, ParseProgramError> {
         "release" => Action::Release(words.lease()?),
         "look" => Action::Look(words.key()?),
         "revoke" => Action::Revoke(words.key()?),
+        "revoke-lease" => Action::RevokeLease(words.lease()?),
         other => return Err(parse_error("a step is expected", other)),
     };
 

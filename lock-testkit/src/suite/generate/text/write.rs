@@ -47,6 +47,7 @@ impl fmt::Display for Step {
             Action::Release(lease) => write!(f, "release {lease}")?,
             Action::Look(key) => write!(f, "look {}", key_letter(*key))?,
             Action::Revoke(key) => write!(f, "revoke {}", key_letter(*key))?,
+            Action::RevokeLease(lease) => write!(f, "revoke-lease {lease}")?,
         }
 
         match self.cut {
