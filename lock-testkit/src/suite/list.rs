@@ -217,6 +217,7 @@ macro_rules! __pass_conformance_cases_to {
             spec::g4_a_revoked_holder_touches_nobody [admin],
             spec::g1_a_revocation_removes_every_shared_lease [admin shared],
             spec::g8_revoking_a_free_key_removes_nothing [admin],
+            spec::g4_a_revocation_spares_longer_keys [admin],
             spec::g4_a_revocation_by_token_ends_one_lease_and_is_safe_to_repeat [admin],
             spec::g4_a_token_that_is_not_live_revokes_nothing [admin],
             spec::g6_a_lease_that_is_revoked_by_token_goes_to_the_waiter [admin queue],
