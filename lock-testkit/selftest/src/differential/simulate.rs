@@ -114,18 +114,17 @@ impl Service<'_> {
         }
         let lease: Arc<str> = format!("l{}", self.rng.random_range(1..=self.leases)).into();
         let ttl_ns = self.rng.random_range(1..=5);
-        match self.rng.random_range(0..12) {
-            0..=3 => Call::Release { lease, key },
+        match self.rng.random_range(0..10) {
+            0..=2 => Call::Release { lease, key },
+            3 => {
+                // The newest token, one of the two before it, or one that may be granted next.
+                let next = self.state.last_token.get(&key).map_or(1, |last| last + 1);
+                Call::RevokeLease { key, token: next.saturating_sub(ttl_ns % 4).max(1) }
+            }
             4..=5 => Call::Extend { lease, key, ttl_ns },
             6 => Call::Downgrade { lease, key },
             7..=8 => Call::Inspect { key },
-            9 => Call::Revoke { key },
-            _ => {
-                // The newest token, one of the two before it, or one that may be granted next.
-                let next = self.state.last_token.get(&key).map_or(1, |last| last + 1);
-                let token = next.saturating_sub(self.rng.random_range(0..=3)).max(1);
-                Call::RevokeLease { key, token }
-            }
+            _ => Call::Revoke { key },
         }
     }
 

@@ -61,6 +61,7 @@ pub(super) enum Verb {
     Resume,
     Release,
     Revoke,
+    /// Takes the place of a third of the releases that no restart interrupts.
     RevokeLease,
     List,
     /// Checks each client's health, capabilities and fence names.
@@ -68,7 +69,7 @@ pub(super) enum Verb {
 }
 
 /// Each verb's relative frequency, as `(verb, uninterrupted, interrupted)`.
-const WEIGHTS: [(Verb, usize, usize); 18] = [
+const WEIGHTS: [(Verb, usize, usize); 17] = [
     (Verb::Try, 8, 1),
     (Verb::Retry, 2, 0),
     (Verb::CancelTry, 1, 0),
@@ -84,7 +85,6 @@ const WEIGHTS: [(Verb, usize, usize); 18] = [
     (Verb::Resume, 2, 1),
     (Verb::Release, 3, 3),
     (Verb::Revoke, 1, 1),
-    (Verb::RevokeLease, 2, 1),
     (Verb::List, 2, 0),
     (Verb::Metadata, 1, 0),
 ];
@@ -175,7 +175,11 @@ pub(super) fn sequence(seed: u64, kind: Mix) -> Vec<Step> {
             1..4 => 18_000,
             _ => rng.choose([0, 0, 1, 50, 3_000]),
         };
-        Step { verb, interruption, rng: Rng(rng.next()), pause_ppm }
+
+        let seed = rng.next();
+        let may_revoke = verb == Verb::Release && interruption != Some(Interruption::Restart);
+        let verb = if may_revoke && seed.is_multiple_of(3) { Verb::RevokeLease } else { verb };
+        Step { verb, interruption, rng: Rng(seed), pause_ppm }
     };
 
     (0..length).map(step).collect()
