@@ -1,8 +1,7 @@
-//! Detects when the process is idle and can disconnect.
+//! Detects when the process is idle.
 //!
 //! Serverless databases suspend when they get no queries, and bill for the time they are awake. An
-//! idle process therefore sends nothing. It also closes its connection, which a proxy might
-//! otherwise drop silently.
+//! idle process therefore sends nothing.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,17 +10,23 @@ use leasehold::{LeaseId, Timestamp};
 use super::submission::Submission;
 use crate::protocol::Response;
 
-/// How long a process stays connected after its last lease or call, so that it can sweep its rows.
+/// How long a process stays active after its last lease or call, so that it can sweep its rows.
 /// The server retains them for `leasehold.memory()` after a ticket expires, and sweeps at most
 /// every 4 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct IdleTracker {
-    /// The end of each lease that was not released.
-    held: BTreeMap<LeaseId, Timestamp>,
+    /// The leases that were not released.
+    held: BTreeMap<LeaseId, Term>,
     /// When a lease was last held, or a call was made.
     last: Timestamp,
+}
+
+#[derive(Debug)]
+struct Term {
+    granted: Timestamp,
+    ends: Timestamp,
 }
 
 impl IdleTracker {
@@ -48,8 +53,8 @@ impl IdleTracker {
                 self.held.remove(&id);
             }
             (_, Some(ttl), Some(Response::Granted(_) | Response::Done(true))) => {
-                let ends = self.held.entry(id).or_default();
-                *ends = (now + Duration::from_micros(ttl)).max(*ends);
+                let term = self.held.entry(id).or_insert(Term { granted: now, ends: now });
+                term.ends = term.ends.max(now + Duration::from_micros(ttl));
             }
             _ => {}
         }
@@ -59,10 +64,20 @@ impl IdleTracker {
         !self.held.is_empty()
     }
 
+    pub(super) fn holds(&self, id: LeaseId, now: Timestamp) -> bool {
+        self.held.get(&id).is_some_and(|term| term.ends > now)
+    }
+
+    /// The leases that have not ended, each after the instant of its grant.
+    pub(super) fn leases(&self, now: Timestamp) -> impl Iterator<Item = (Timestamp, LeaseId)> {
+        let live = self.held.iter().filter(move |(_, term)| term.ends > now);
+        live.map(|(id, term)| (term.granted, *id))
+    }
+
     /// Records a sweep that began at this instant, and forgets the leases that had ended by then.
     pub(super) fn record_sweep(&mut self, swept: Timestamp) {
         if self.holds_leases() {
-            self.held.retain(|_, ends| *ends > swept);
+            self.held.retain(|_, term| term.ends > swept);
             self.last = swept;
         }
     }

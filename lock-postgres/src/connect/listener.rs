@@ -1,6 +1,6 @@
-//! The `LISTEN` connection, which receives handoffs and revocations from other processes.
+//! The connection to the `listen_url`, which receives handoffs and revocations behind a pooler.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 use leasehold::{
     Effect, Error, ErrorKind, Result,
@@ -30,7 +30,7 @@ pub(super) async fn listen(
             () = stay_subscribed(dialer, inbox, test_wanted) => {}
             _ = is_active.wait_for(|is_active| !is_active) => {}
         }
-        inbox.is_receiving.store(false, Ordering::Relaxed);
+        inbox.set_receiving(false);
     }
 }
 
@@ -38,7 +38,7 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
     let mut backoff = ReconnectBackoff::new(dialer, Purpose::Subscription);
     loop {
         backoff.wait().await;
-        let link = subscribe(dialer, &inbox.client).await;
+        let link = subscribe(dialer, &inbox.listening_name).await;
         backoff.record_attempt(link.as_ref().err());
         inbox.listening.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
         let Ok(mut link) = link else { continue };
@@ -47,13 +47,13 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
         inbox.revocations.notify_may_have_missed();
 
         let mut next = first_message(&mut link, dialer, test_wanted).await;
-        inbox.is_receiving.store(true, Ordering::Relaxed);
+        inbox.set_receiving(true);
         while let Some(message) = next {
             inbox.deliver_notification(&message);
             next = next_message(&mut link, dialer).await;
         }
 
-        inbox.is_receiving.store(false, Ordering::Relaxed);
+        inbox.set_receiving(false);
         let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed or silent");
         backoff.record_failure(&ended);
         inbox.listening.send_replace(Some(Err(ended)));

@@ -1,20 +1,25 @@
-//! Tests how often waiters poll behind a long-lived holder, with default settings.
+//! Tests how often waiters poll behind a long-lived holder, if a pooler keeps notifications away.
 
 use futures::future::join_all;
+use leasehold_test_servers::{PostgresServer, Relay, postgres::Pooler};
 
-use crate::support::{Database, LONG, RUNTIME, SECOND, connect_locker, expect_in_time, wait_until};
+use crate::support::{LONG, RUNTIME, SECOND, connect_locker, expect_in_time, wait_until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
 async fn idle_queue_slows_polling_except_for_first_waiter_and_readers() {
-    let database = Database::new();
-    let leader = connect_locker(database.url()).await;
+    let server = PostgresServer::start();
+    let pooler = Pooler::in_front_of(&server);
+    let leader = connect_locker(server.url()).await;
     let guard = leader.lock("k").keep_alive().await.unwrap();
 
-    let relays = [database.relay(), database.relay(), database.relay()];
+    let port = pooler.url().parse::<tokio_postgres::Config>().unwrap().get_ports()[0];
+    let relays = [port; 3].map(Relay::to_port);
+    let url = |relay: &Relay| format!("postgres://postgres@127.0.0.1:{}/postgres", relay.port());
     let requests = [
-        connect_locker(relays[0].url()).await.lock("k"),
-        connect_locker(relays[1].url()).await.lock("k"),
-        connect_locker(relays[2].url()).await.read("k"),
+        connect_locker(url(&relays[0])).await.lock("k"),
+        connect_locker(url(&relays[1])).await.lock("k"),
+        connect_locker(url(&relays[2])).await.read("k"),
     ];
     let mut waiters = Vec::new();
     for request in requests {

@@ -111,7 +111,7 @@ async fn listen_delivers_handoff_and_after_reconnect_revocation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn polling_waiters_of_several_processes_are_served_fifo() {
+async fn waiters_of_several_processes_are_served_fifo() {
     let url = Database::new().url();
     let backends = join_all((0..3).map(|_| connect(&url))).await;
     let held = request("a", LONG);

@@ -54,7 +54,11 @@ mod lost_updates;
 mod many_waiters;
 #[cfg(all(feature = "__slow_tests", feature = "metrics"))]
 mod metrics;
+#[cfg(feature = "__slow_tests")]
+mod notifications;
 mod preflight;
+#[cfg(feature = "__slow_tests")]
+mod process;
 mod psql;
 mod quarantine;
 #[cfg(feature = "__slow_tests")]

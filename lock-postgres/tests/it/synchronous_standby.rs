@@ -23,7 +23,7 @@ async fn set_and_wait(server: &PostgresServer, setting: &str, value: &str) {
 }
 
 /// A primary whose commits wait until the standby has applied them.
-async fn primary_and_standby() -> (PostgresServer, PostgresServer) {
+pub(crate) async fn primary_and_standby() -> (PostgresServer, PostgresServer) {
     let primary = PostgresServer::start_with(&["synchronous_commit=remote_apply"]);
     connect(primary.url()).await;
 
@@ -34,7 +34,7 @@ async fn primary_and_standby() -> (PostgresServer, PostgresServer) {
     (primary, standby)
 }
 
-fn url_of_both(first: &PostgresServer, second: &PostgresServer) -> String {
+pub(crate) fn url_of_both(first: &PostgresServer, second: &PostgresServer) -> String {
     format!("postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres", first.port(), second.port())
 }
 

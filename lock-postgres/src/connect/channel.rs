@@ -1,0 +1,49 @@
+//! `LISTEN` and `UNLISTEN` on the main connection. Each shares the round trip of another statement.
+
+use futures::future::join;
+use tokio_postgres::Client;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Listening {
+    /// A pooler may share the session, or a `listen_url` has a connection of its own.
+    #[default]
+    Never,
+    Off,
+    On,
+}
+
+#[derive(Default)]
+pub(super) struct Channel {
+    /// What holds for the next statement.
+    pub(super) listening: Listening,
+    /// What must be sent for that.
+    change: Option<String>,
+}
+
+impl Channel {
+    /// Starts or stops listening on the channel `name`, from the next statement on.
+    pub(super) fn listen_if(&mut self, is_wanted: bool, name: &str) {
+        (self.listening, self.change) = match (self.listening, is_wanted) {
+            (Listening::Off, true) => (Listening::On, Some(format!("LISTEN {name}"))),
+            (Listening::On, false) => (Listening::Off, Some(format!("UNLISTEN {name}"))),
+            _ => return,
+        };
+    }
+
+    /// Sends a pending change just before `statement`, in a transaction of its own. So no
+    /// notification is lost between the two, and neither can fail the other.
+    pub(super) async fn precede<T: Send>(
+        &mut self,
+        client: &Client,
+        statement: impl Future<Output = T> + Send,
+    ) -> T {
+        let change = async {
+            if let Some(sql) = self.change.take()
+                && client.batch_execute(&sql).await.is_err()
+            {
+                self.listening = Listening::Never;
+            }
+        };
+        join(change, statement).await.1
+    }
+}
