@@ -51,7 +51,7 @@ impl PauseLog {
     }
 
     /// Resets the gauge, which nothing would update before the next call.
-    pub(super) fn record_disconnect(&self) {
+    pub(super) fn record_inactivity(&self) {
         if self.stage == Stage::AllWait {
             observe::backend::quarantine_over();
         }

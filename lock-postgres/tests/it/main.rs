@@ -31,6 +31,8 @@ mod hangs;
 #[cfg(feature = "__slow_tests")]
 mod hosts;
 #[cfg(feature = "__slow_tests")]
+mod idle_connection;
+#[cfg(feature = "__slow_tests")]
 mod idle_waiters;
 mod install;
 mod keys_and_queues;

@@ -28,7 +28,7 @@ async fn quarantine_gauge_resets_when_backend_is_idle_or_dropped() {
     backend.health().await.unwrap();
     assert!(seconds_left() > 300.0);
 
-    // The backend disconnects at the first sweep after 20 s without a call.
+    // The backend is idle from the first sweep after 20 s without a call.
     RUNTIME.sleep(SECOND * 20).await;
     wait_until("the idle backend resets the gauge", || async { seconds_left() == 0.0 }).await;
 

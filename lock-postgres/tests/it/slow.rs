@@ -3,7 +3,7 @@
 use futures::future::join3;
 use leasehold::ErrorKind;
 
-use crate::support::{Database, RUNTIME, SECOND, connect_locker, query_i64, session};
+use crate::support::{Database, RUNTIME, SECOND, connect_locker, query_i64, session, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_waits_and_connection_survive_3_s_responses() {
@@ -57,10 +57,15 @@ async fn idle_backend_sweeps_its_rows_and_then_sends_nothing() {
     assert_eq!(query_i64(&session(&database.url()).await, rows).await, 0);
 
     let before = (relay.round_trips(), relay.connections());
-    // Simulates a proxy that drops an idle connection.
-    relay.silence();
     RUNTIME.sleep(SECOND * 12).await;
     assert_eq!((relay.round_trips(), relay.connections()), before);
+
+    // A proxy closes the idle connection.
+    relay.disconnect();
+    let sessions = "SELECT count(*) FROM pg_stat_activity
+        WHERE datname = current_database() AND application_name = 'leasehold'";
+    let watcher = session(&database.url()).await;
+    wait_until("the session ends", || async { query_i64(&watcher, sessions).await == 0 }).await;
 
     // With this delay, connecting and acquiring together take longer than `op_timeout`.
     relay.delay(SECOND * 13 / 100);
