@@ -215,7 +215,7 @@ async fn default_config_honours_only_variables_that_demand_protection() {
         (url, "PGHOST=/no/such PGPORT=1 PGDATABASE=other PGUSER=job PGOPTIONS=-x", ""),
         (&server.url_of("shop", "postgres"), "PGPASSWORD=first", "password missing"),
     ] {
-        let mut all = vec![("CASE_URL", url), ("CASE_ERROR", expected)];
+        let mut all = vec![("CASE_URL", url), ("CASE_ERROR", expected), ("HOME", "/no/such")];
         all.extend(variables.split(' ').map(|pair| pair.split_once('=').unwrap()));
         assert_passes_in_subprocess(&all);
     }

@@ -17,7 +17,7 @@ fn tls_without_feature_is_rejected_with_feature_names() {
 
 #[cfg(feature = "__tls")]
 pub(crate) mod enabled {
-    use std::{fs, process::Command, thread};
+    use std::{env, fs, process::Command, thread};
 
     use leasehold::{ErrorKind, LockBackend as _, Runtime};
     use leasehold_postgres::{PostgresConfig, Severity};
@@ -29,7 +29,9 @@ pub(crate) mod enabled {
 
     use crate::{
         auth::with_variables,
-        support::{LONG, expect_granted, lenient_config, request, wait_until},
+        support::{
+            LONG, assert_passes_in_subprocess, expect_granted, lenient_config, request, wait_until,
+        },
     };
 
     /// Starts a server that presents `identity` and trusts `authority`. Also returns the CA file.
@@ -226,6 +228,51 @@ pub(crate) mod enabled {
 
         let error = lenient_config(valid).root_certificate("no pem").validate().unwrap_err();
         assert_eq!(error.argument(), Some("root_certificate"));
+    }
+
+    /// The test runs itself in a subprocess too, where a program reads the real variables.
+    #[tokio::test]
+    async fn pgsslmode_verifies_against_the_default_root_certificate() {
+        if let Ok(url) = env::var("CASE_URL") {
+            return assert_eq!(encryption_finding(lenient_config(url)).await, "");
+        }
+
+        let authority = Authority::default();
+        let rules = "hostssl all all 127.0.0.1/32 trust";
+        let (server, root) =
+            tls_server(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
+        let url = server.url();
+        let home = format!("{root}.home");
+        let default_root = format!("{home}/.postgresql/root.crt");
+        let config = |url: &str, variables: &[(&str, &str)]| {
+            with_variables(url, &[&[("HOME", &*home)], variables].concat())
+        };
+        let require = ("PGSSLMODE", "require");
+        let verify_full = ("PGSSLMODE", "verify-full");
+        assert_eq!(encryption_finding(config(&url, &[require])).await, UNVERIFIED);
+
+        fs::create_dir_all(format!("{home}/.postgresql")).unwrap();
+        fs::write(&default_root, &authority.certificate).unwrap();
+        for mode in [require, verify_full, ("PGSSLMODE", "verify-ca"), ("PGREQUIRESSL", "1")] {
+            assert_eq!(encryption_finding(config(&url, &[mode])).await, "", "{mode:?}");
+        }
+        assert_passes_in_subprocess(&[("CASE_URL", &url), ("HOME", &home), verify_full]);
+
+        // A mode in the URL does not have libpq's meaning.
+        let in_url = config(&format!("{url}?sslmode=verify-full"), &[verify_full]);
+        assert_denied(in_url, "UnknownIssuer").await;
+
+        fs::write(&default_root, Authority::default().certificate).unwrap();
+        assert_denied(config(&url, &[require]), "with .postgresql/root.crt, PGSSLMODE from").await;
+        for (config, expected) in [
+            (config(&url, &[]), UNVERIFIED),
+            (config(&url, &[("PGSSLMODE", "prefer")]), UNVERIFIED),
+            (config(&url, &[require, ("PGSSLROOTCERT", &root)]), ""),
+            (config(&format!("{url}?sslrootcert={root}"), &[require]), ""),
+            (config(&url, &[require]).root_certificate(&*root), ""),
+        ] {
+            assert_eq!(encryption_finding(config).await, expected);
+        }
     }
 
     #[test]
