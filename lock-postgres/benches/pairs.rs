@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use leasehold::{LockKey, Locker, Runtime};
 use leasehold_postgres::PostgresBackend;
-use leasehold_test_servers::PostgresServer;
+use leasehold_test_servers::{PostgresServer, Relay};
 use sessions::Sessions;
 use tokio_postgres::{Client, NoTls, Statement};
 
@@ -34,23 +34,24 @@ struct Load {
     clients: usize,
     backends: usize,
     keys: usize,
-    listens: bool,
+    /// The latency that a relay adds to each round trip.
+    round_trip: Option<Duration>,
     /// The least ratio to the row that is aimed at.
     target: f64,
 }
 
 const fn load(name: &'static str, clients: usize, backends: usize, target: f64) -> Load {
-    Load { name, clients, backends, keys: clients, listens: false, target }
+    Load { name, clients, backends, keys: clients, round_trip: None, target }
 }
 
 const LOADS: [Load; 7] = [
     load("1 task", 1, 1, 0.5),
+    Load { round_trip: Some(Duration::from_millis(1)), ..load("1 task, 1 ms added", 1, 1, 0.5) },
     load("16 tasks, one backend", 16, 1, 0.8),
     load("64 tasks, one backend", 64, 1, 1.1),
     load("16 backends", 16, 16, 0.4),
     load("64 backends", 64, 64, 0.4),
-    Load { keys: 1, listens: true, ..load("16 backends, one key, listening", 16, 16, 0.4) },
-    Load { keys: 1, ..load("16 backends, one key, polling", 16, 16, 0.2) },
+    Load { keys: 1, ..load("16 backends, one key", 16, 16, 0.4) },
 ];
 
 enum Subject {
@@ -108,14 +109,15 @@ async fn main() {
     server.sql(
         "CREATE TABLE locks (name text PRIMARY KEY, until timestamptz, since timestamptz, holder text)",
     );
-    let url = server.url();
+    let relay = Relay::to_postgres(&server, "postgres");
     println!(
         "| Load | Pairs a second | ÷ advisory | ÷ row | Target ÷ row | Server's time ÷ row |\n\
          |---|---|---|---|---|---|"
     );
     for load in &LOADS {
+        relay.delay(load.round_trip.unwrap_or_default() / 2);
+        let url = load.round_trip.map_or(server.url(), |_| relay.url());
         let config = PostgresBackend::builder(&url).response_timeout(Duration::from_secs(30));
-        let config = if load.listens { config.listen(&url) } else { config };
         let mut subjects = [Vec::new(), Vec::new(), Vec::new()];
         for client in 0..load.clients {
             if client < load.backends {
