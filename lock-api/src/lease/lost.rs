@@ -99,7 +99,9 @@ impl Future for Lost {
         let Some(wakeups) = wakeups.get_mut() else { return Poll::Ready(Loss::Expired) };
 
         wakeups.watch(record, runtime, context);
-        wakeups.cancelled.as_mut().poll(context).map(|()| record.loss().unwrap_or(Loss::Expired))
+        // A release cancels the token too.
+        let loss = wakeups.cancelled.as_mut().poll(context).map(|()| record.loss());
+        if let Poll::Ready(Some(loss)) = loss { Poll::Ready(loss) } else { Poll::Pending }
     }
 }
 

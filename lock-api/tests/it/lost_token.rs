@@ -119,3 +119,19 @@ async fn token_outlasts_a_downgrade_and_a_nested_release() {
     outer.downgrade().await.unwrap().or_lost().unwrap();
     assert!(!token.is_cancelled());
 }
+
+#[tokio::test]
+async fn lost_does_not_complete_after_a_release() {
+    let (locker, _, clock) = manual_locker();
+    let dropped = locker.acquire("dropped").await.unwrap();
+    let detached = locker.acquire("detached").await.unwrap();
+    let set = locker.lock_all(["a", "b"]).await.unwrap();
+    let watchers =
+        [spawn(dropped.lost()), spawn(detached.lost()), spawn(set.lost().map(|(_, loss)| loss))];
+
+    drop(dropped);
+    detached.detach().await.unwrap();
+    set.finish().await.unwrap();
+    clock.advance(secs(60)).await;
+    assert!(watchers.iter().all(|watcher| !watcher.is_finished()));
+}
