@@ -162,11 +162,12 @@ fn revoke_rejects_a_token_that_is_empty_or_no_number() {
 }
 
 #[test]
-fn run_accepts_a_label_of_several_lines() {
+fn only_run_accepts_a_label_of_several_lines() {
     let env = TestEnv::new();
 
     assert_eq!(env.run(&["run", "--min-hold", "1m", "--label", "a\nb", "k", "true"]).status, 0);
     assert!(env.run(&["inspect", "k"]).stdout.contains("a b@"));
+    assert_eq!(env.run(&["elect", "--label", "a\nb", "e", "true"]).status, 64);
 }
 
 #[test]

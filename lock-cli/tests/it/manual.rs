@@ -359,7 +359,7 @@ fn self_locking_script_is_rejected_inside_a_run_of_its_key() {
 
 #[test]
 fn repeated_unlock_of_a_pipeline_spares_the_next_pipeline() {
-    let lock = format!("leasehold run -w 60{}", manual_lines("leasehold run -w 60")[0]);
+    let lock = format!("t={}", manual_lines("t=")[0]);
     let unlock = format!("leasehold revoke deploy{}", manual_lines("leasehold revoke deploy")[0]);
 
     with_each(&[&lock], |fleet, lock| {
