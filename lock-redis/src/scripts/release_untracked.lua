@@ -20,10 +20,12 @@ local record = load_record(KEYS[1])
 remove_expired(record)
 
 local lease = find_lease(record, id)
-if is_held(lease) then ban_reclaims(record, { id }, lease.expiry, ARGV[4]) end
+local has_holder = is_held(lease)
+if has_holder then ban_reclaims(record, { id }, lease.expiry, ARGV[4]) end
 local reply = release()
 
-if has_tombstone(record, 'revoked ' .. id) then
+local is_released = has_holder or reply[1] == {{RELEASE_ALREADY_DONE}}
+if is_released and has_tombstone(record, 'revoked ' .. id) then
   local banned_until = redis.call('ZSCORE', record.key .. ':t', 'revoked ' .. id)
   reply[3] = math.max(banned_until - BAN_MARGIN - now_us, 0)
 elseif reply[1] == {{RELEASE_UNKNOWN_ID}} and #ARGV[2] > {{EPOCH_ID_LEN}} + 1 then

@@ -53,7 +53,7 @@ pub(crate) fn record_response(
             if cx.leases.held(lease).is_some() {
                 cx.notify(Notice::Lost(lease));
             }
-            cx.leases.lost(lease);
+            cx.leases.revoked(lease, cx.now);
         }
     }
 

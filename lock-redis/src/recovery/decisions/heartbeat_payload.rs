@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::Timestamp;
+use leasehold::{LeaseId, Timestamp};
 
 use crate::recovery::leases::Covered;
 
@@ -20,6 +20,13 @@ pub(crate) enum Reason {
     Announce,
 }
 
+impl Reason {
+    /// Whether the heartbeat's manifest is drafted from all leases.
+    pub(super) const fn writes_whole_manifest(self) -> bool {
+        matches!(self, Self::Periodic | Self::Update)
+    }
+}
+
 /// The data that a heartbeat publishes about this process.
 #[derive(Debug)]
 pub(super) struct HeartbeatPayload {
@@ -34,6 +41,8 @@ pub(super) struct HeartbeatPayload {
     pub(super) head: String,
     /// The leases that the manifest covers.
     pub(super) covers: Vec<Covered>,
+    /// The revoked leases that this manifest is the first to omit.
+    pub(super) omits: Vec<LeaseId>,
     /// The processes whose pieces are uploaded, each with the last piece that the server has.
     pub(super) uploads: Vec<(String, u64)>,
 }

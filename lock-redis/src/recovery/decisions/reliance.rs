@@ -62,10 +62,14 @@ pub(crate) fn publish_downgrade(cx: &mut Context<'_>, id: LeaseId) -> Reason {
 
 /// Adds these revocations to the next heartbeat. The manifests of dead holders list revoked leases
 /// for some time, and would otherwise restore them.
-pub(crate) fn publish_revoked(cx: &mut Context<'_>, ids: &[LeaseId], left: Duration) -> Reason {
+pub(crate) fn add_revoked(cx: &mut Context<'_>, ids: &[LeaseId], left: Duration) {
     let until = cx.now + left + MAX_PREPUBLISHED_TTL + cx.server.settings.margin;
     ids.iter().for_each(|id| cx.server.revoked.add_own(id.expose_hex(), until));
-    Reason::Update
+}
+
+/// The reason for a heartbeat, unless another round's has published these revocations.
+pub(crate) fn publish_revoked(cx: &Context<'_>, ids: &[LeaseId]) -> Option<Reason> {
+    ids.iter().any(|id| cx.server.revoked.is_unsent(&id.expose_hex())).then_some(Reason::Update)
 }
 
 /// Whether these leases, which the server does not have, may have been lost in a flush.
