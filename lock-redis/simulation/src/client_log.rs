@@ -261,6 +261,8 @@ pub(crate) struct Revocation {
     pub(crate) key: usize,
     /// The acquisition whose lease the call has named, if any.
     pub(crate) only: Option<usize>,
+    /// Whether it has released that lease by its id.
+    pub(crate) is_release: bool,
     pub(crate) by: Process,
     pub(crate) requested_at: Time,
     /// `None` unless the call has succeeded, or has reported that it ended leases.

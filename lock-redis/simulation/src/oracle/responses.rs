@@ -114,12 +114,14 @@ pub(super) fn denies_its_effect(facts: &Facts<'_>, index: usize) -> Option<Time>
 }
 
 /// Releasing a revoked lease must report the loss. The server remembers revocations, so this also
-/// holds for a retry.
+/// holds for a retry. But a retry can't tell another process's release of its id from its own.
 pub(super) fn hides_a_revocation(facts: &Facts<'_>, index: usize) -> Option<Time> {
     let Acquisition { requested_at, end, .. } = facts.log.acquisitions[index];
     let at = end?.released_at()?;
 
-    let is_revoked = facts.grant_revoked_at(index)? < end?.at;
+    let mut calls = facts.log.revocations.iter();
+    let is_released = calls.any(|call| call.is_release && call.only == Some(index));
+    let is_revoked = facts.grant_revoked_at(index)? < end?.at && !is_released;
     (is_revoked && facts.keeps_data(requested_at, at) && facts.clock_steps.is_empty()).then_some(at)
 }
 

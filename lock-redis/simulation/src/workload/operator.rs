@@ -1,6 +1,6 @@
 //! An operator, who ends the leases of other processes.
 
-use leasehold::{Effect, LockKey, Release, Result};
+use leasehold::{Capability, Effect, LockKey, Release, Result};
 
 use super::Worker;
 use crate::{
@@ -39,6 +39,7 @@ impl Worker {
         let revocation = Revocation {
             key,
             only: lease.map(|lease| lease.acquisition),
+            is_release: lease.is_some() && how == Revoking::ById,
             by: self.process,
             requested_at: self.now(),
             responded_at: None,
@@ -65,9 +66,11 @@ impl Worker {
         let is_suitable = match how {
             Revoking::Key => false,
             Revoking::ByToken => true,
-            // Unlike a revocation, a release leaves a minimum hold.
+            // A release leaves a minimum hold, and a quorum's renewals restore what they miss.
             Revoking::ById => {
-                acquisition.process != self.process && acquisition.options.min_hold.is_zero()
+                self.locker.capabilities().has(Capability::Admin)
+                    && acquisition.process != self.process
+                    && acquisition.options.min_hold.is_zero()
             }
         };
         is_suitable.then_some(lease)
