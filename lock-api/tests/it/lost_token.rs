@@ -130,7 +130,7 @@ async fn lost_does_not_complete_after_a_release() {
         [spawn(dropped.lost()), spawn(detached.lost()), spawn(set.lost().map(|(_, loss)| loss))];
 
     drop(dropped);
-    detached.detach().await.unwrap();
+    let _handover = detached.detach().await.unwrap();
     set.finish().await.unwrap();
     clock.advance(secs(60)).await;
     assert!(watchers.iter().all(|watcher| !watcher.is_finished()));
