@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Effect, ErrorKind, FencingToken, LockBackend as _, Locker};
 use leasehold_postgres::PostgresConfig;
-use leasehold_test_servers::{Log, PostgresServer};
+use leasehold_test_servers::{Log, PostgresServer, free_port, postgres::Pooler};
 
 use crate::{
     process::Process,
@@ -22,6 +22,14 @@ async fn idle_process(url: String) -> Process {
     let process = Process::connect(PostgresConfig::new(url)).await;
     process.skip(SECOND * 25).await;
     process.wait_until_next_timer_is_in(THREE_MINUTES).await;
+    process
+}
+
+/// As [`idle_process`], for a process that does not keep its connection.
+async fn disconnected_process(url: String) -> Process {
+    let process = Process::connect(PostgresConfig::new(url)).await;
+    process.skip(SECOND * 25).await;
+    wait_for_disconnect(&process).await;
     process
 }
 
@@ -184,11 +192,48 @@ async fn idle_tls_connection_is_reused_and_replaced_if_closed() {
 async fn try_finds_the_new_primary_after_a_failover_while_idle() {
     let (mut primary, standby) = primary_and_standby().await;
     primary.sql("UPDATE leasehold.meta SET failover_wait = '0'");
-    let process = idle_process(url_of_both(&primary, &standby)).await;
+    let process = disconnected_process(url_of_both(&primary, &standby)).await;
 
     primary.kill();
     standby.promote();
     connect(standby.url()).await;
     standby.sql("UPDATE leasehold.meta SET closed_until = 0");
     expect_in_time("the try", expect_granted(&process.backend, &request("k", LONG))).await;
+}
+
+#[tokio::test]
+async fn idle_process_with_two_hosts_leaves_a_replaced_primary() {
+    let old = PostgresServer::start();
+    connect(old.url()).await;
+    old.sql("UPDATE leasehold.meta SET failover_wait = '0'");
+    let new = PostgresServer::standby_of(&old);
+    let process = disconnected_process(url_of_both(&old, &new)).await;
+
+    new.promote();
+    let held = request("k", LONG);
+    expect_granted(&connect(new.url()).await, &held).await;
+    assert!(process.backend.inspect(held.key()).await.unwrap().is_locked());
+}
+
+/// The listener is down, so that no test notification is under way when the clock jumps.
+#[tokio::test]
+async fn idle_connection_is_kept_with_a_listen_url() {
+    let relay = Database::new().relay();
+    let down = format!("postgres://postgres@127.0.0.1:{}", free_port());
+    let process = Process::connect(PostgresConfig::new(relay.url()).listen(down)).await;
+    process.skip(SECOND * 25).await;
+    process.wait_until_next_timer_is_in(THREE_MINUTES).await;
+
+    expect_granted(&process.backend, &request("k", LONG)).await;
+    assert_eq!(relay.connections(), 1);
+}
+
+#[tokio::test]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
+async fn idle_process_frees_its_session_of_pgbouncer() {
+    let server = PostgresServer::start();
+    let pooler = Pooler::with(&server, "pool_mode = session\ndefault_pool_size = 1");
+    let _idle = disconnected_process(pooler.url()).await;
+
+    expect_granted(&connect(pooler.url()).await, &request("k", LONG)).await;
 }
