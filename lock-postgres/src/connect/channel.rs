@@ -5,7 +5,8 @@ use tokio_postgres::Client;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Listening {
-    /// A pooler may share the session, or a `listen_url` has a connection of its own.
+    /// A pooler may share the session, a `listen_url` has a connection of its own, or the user may
+    /// not call `pg_notify`.
     #[default]
     Never,
     Off,

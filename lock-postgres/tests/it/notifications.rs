@@ -322,6 +322,36 @@ async fn lazy_backend_is_notified_on_the_schema_of_the_last_release() {
     assert_is_notified(&Process::lazy(config.clone()), &config.connect().await.unwrap()).await;
 }
 
+#[tokio::test]
+async fn user_without_pg_notify_polls_and_releases_to_a_listener() {
+    let server = logging_server();
+    let privileged = Process::connect(lenient_config(server.url())).await;
+    server.sql(
+        "CREATE ROLE shop LOGIN;
+        GRANT USAGE ON SCHEMA leasehold TO shop;
+        GRANT EXECUTE ON ALL ROUTINES IN SCHEMA leasehold TO shop;
+        REVOKE EXECUTE ON FUNCTION pg_notify(text, text) FROM PUBLIC",
+    );
+    let restricted = Process::connect(lenient_config(server.url_of("shop", "postgres"))).await;
+
+    let held = hold(&restricted.backend, "k").await;
+    let waiter = privileged.wait_and_poll("k").await;
+    release(&restricted.backend, &held).await;
+    privileged.skip(MILLISECOND * 100).await;
+    let held = waiter.expect_granted().await;
+    assert_eq!(listens_and_unlistens(&server), [1, 0]);
+
+    let waiter = restricted.wait_and_poll("k").await;
+    release(&privileged.backend, &held).await;
+    restricted.skip(MILLISECOND * 3).await;
+    release(&restricted.backend, &waiter.expect_granted().await).await;
+    assert_eq!(listens_and_unlistens(&server), [1, 0]);
+
+    // Its connection is direct, and so is kept while it is idle.
+    restricted.skip(SECOND * 25).await;
+    restricted.wait_until_next_timer_is_in(SECOND * 180).await;
+}
+
 #[cfg(feature = "__tls")]
 #[tokio::test]
 async fn notifications_arrive_with_tls() {
