@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use leasehold::{Effect, ErrorKind, FencingToken, LockBackend as _, Locker};
+use leasehold::{Effect, ErrorKind, FencingToken, LockBackend as _, Locker, backend::TryAcquire};
 use leasehold_postgres::PostgresConfig;
 use leasehold_test_servers::{Log, PostgresServer, free_port, postgres::Pooler};
 
 use crate::{
     process::Process,
     support::{
-        Database, LONG, RUNTIME, SECOND, connect, expect_granted, expect_in_time, query_i64,
-        request, session, wait_until,
+        Database, LONG, RUNTIME, SECOND, connect, execute, expect_granted, expect_in_time,
+        new_user, query_i64, request, session, wait_until,
     },
     synchronous_standby::{primary_and_standby, url_of_both},
 };
@@ -97,7 +97,7 @@ async fn try_succeeds_if_the_close_of_the_idle_connection_is_noticed_late() {
 }
 
 #[tokio::test]
-async fn try_whose_first_response_is_lost_gets_its_lease_or_an_unknown_effect() {
+async fn try_whose_first_response_is_lost_is_granted_or_refused() {
     let database = Database::new();
     expect_granted(&connect(database.url()).await, &request("held", LONG)).await;
 
@@ -107,8 +107,58 @@ async fn try_whose_first_response_is_lost_gets_its_lease_or_an_unknown_effect() 
     expect_in_time("the try", expect_granted(&process.backend, &request("free", LONG))).await;
 
     let process = idle_process(relay.url()).await;
+    let before = (relay.operations(), relay.connections());
     relay.cut_an_answer();
-    let error = process.backend.try_acquire(&request("held", LONG)).await.unwrap_err();
+    assert!(Locker::new(process.backend.clone()).try_acquire("held").await.unwrap().is_none());
+    assert_eq!((relay.operations() - before.0, relay.connections() - before.1), (2, 1));
+}
+
+/// The first copy of the try could still reach that session. The id stays usable for polling.
+#[tokio::test]
+async fn repeated_try_that_is_refused_has_ended_the_stale_session() {
+    let database = Database::new();
+    let other = connect(database.url()).await;
+    let held = request("k", LONG * 10);
+    expect_granted(&other, &held).await;
+    let relay = database.relay();
+    let process = idle_process(relay.url()).await;
+    let watcher = session(&database.url()).await;
+    let latest = "SELECT pid::bigint FROM pg_stat_activity
+        WHERE datname = current_database() AND application_name = 'leasehold'
+        ORDER BY backend_start DESC LIMIT 1";
+    let stale = query_i64(&watcher, latest).await;
+
+    relay.silence();
+    let tried = request("k", LONG);
+    let (outcome, ()) = tokio::join!(process.backend.try_acquire(&tried), async {
+        process.clock.settle().await;
+        process.skip(SECOND * 2).await;
+    });
+    assert!(matches!(outcome, Ok(TryAcquire::Held(_))), "{outcome:?}");
+    let sessions = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {stale}");
+    wait_until("the session ends", || async { query_i64(&watcher, &sessions).await == 0 }).await;
+
+    other.release(held.key(), held.id()).await.unwrap();
+    expect_granted(&process.backend, &tried).await;
+}
+
+#[tokio::test]
+async fn repeated_try_has_an_unknown_effect_if_the_stale_session_may_live() {
+    let database = Database::new();
+    expect_granted(&connect(database.url()).await, &request("k", LONG)).await;
+    let user = new_user();
+    let privileges = format!(
+        "GRANT USAGE ON SCHEMA leasehold TO {user};
+        GRANT EXECUTE ON ALL ROUTINES IN SCHEMA leasehold TO {user};
+        REVOKE EXECUTE ON FUNCTION pg_terminate_backend FROM PUBLIC"
+    );
+    execute(&database.url(), &privileges).await;
+    let relay = database.relay();
+    let url = relay.url().replacen("postgres@", &format!("{user}@"), 1);
+    let process = idle_process(url).await;
+
+    relay.cut_an_answer();
+    let error = process.backend.try_acquire(&request("k", LONG)).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
 }
 
