@@ -411,3 +411,25 @@ async fn no_listen_and_no_notification_reaches_a_session_of_pgbouncer() {
         assert_eq!(server.sql(polling), "2", "{mode}");
     }
 }
+
+#[tokio::test]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
+async fn wait_behind_pgbouncer_causes_no_confirmation_of_a_later_lease() {
+    let server = logging_server();
+    let pooler = Pooler::with(&server, "pool_mode = transaction");
+    let process = Process::connect(lenient_config(pooler.url())).await;
+    let held = hold(&process.backend, "k").await;
+    let waiter = process.wait_and_poll("k").await;
+    release(&process.backend, &held).await;
+    release(&process.backend, &waiter.expect_granted().await).await;
+
+    // The lease is new at the sweep at which a direct connection would stop listening.
+    process.skip(MILLISECOND * 4_500).await;
+    let _guard = lock(&process, "later").await;
+    for millis in [600, 1_000] {
+        process.skip(MILLISECOND * millis).await;
+        process.settle().await;
+        process.settle().await;
+    }
+    assert_eq!(server.log().matches(r#""op":"extend""#).count(), 0);
+}
