@@ -269,6 +269,21 @@ async fn revoked_holder_stops_if_its_connection_was_closed() {
 }
 
 #[tokio::test]
+async fn revoked_holder_stops_within_a_second_after_a_restart() {
+    let mut server = PostgresServer::start();
+    let process = Process::connect(lenient_config(server.url())).await;
+    let guard = lock_for_a_second(&process, "k").await;
+
+    server.stop();
+    process.wait_until_next_timer_is_in(SECOND).await;
+
+    server.start_again();
+    revoke(&connect(server.url()).await, "k").await;
+    process.skip(SECOND).await;
+    expect_loss(&guard).await;
+}
+
+#[tokio::test]
 async fn forged_notification_on_the_main_connection_ends_no_lease() {
     let url = Database::new().url();
     let process = Process::connect(lenient_config(&url)).await;
