@@ -303,6 +303,16 @@ async fn forged_notification_on_the_main_connection_ends_no_lease() {
 /// The server sends it just before the response to the call.
 #[tokio::test]
 async fn notification_during_a_call_is_delivered() {
+    assert_eq!(revoke_during_a_call(0).await, Loss::Revoked);
+}
+
+#[tokio::test]
+async fn holder_confirms_its_lease_after_a_flood_of_notifications() {
+    assert_eq!(revoke_during_a_call(2_000).await, Loss::Refused);
+}
+
+/// Returns the loss of a lease whose revocation follows so many other notifications.
+async fn revoke_during_a_call(notifications: usize) -> Loss {
     let server = PostgresServer::start();
     let other = connect(server.url()).await;
     let process = Process::connect(lenient_config(server.url())).await;
@@ -319,12 +329,16 @@ async fn notification_during_a_call_is_delivered() {
     let revoking = async {
         let sleeps = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
         wait_until("the call is under way", || async { server.sql(sleeps) == "1" }).await;
+        server.sql(&format!(
+            "SELECT count(pg_notify(client, number::text))
+            FROM leasehold.claims, generate_series(1, {notifications}) AS number WHERE key = 'k'"
+        ));
         revoke(&other, "k").await;
         server.sql("INSERT INTO gate DEFAULT VALUES");
     };
     let slow = request("slow", LONG);
     tokio::join!(process.backend.summary(slow.key()), revoking).0.unwrap();
-    assert_eq!(expect_loss(&guard).await, Loss::Revoked);
+    expect_loss(&guard).await
 }
 
 #[tokio::test]
