@@ -4,12 +4,12 @@
 -- or its manifest may list it, which is this long after the lease's expiry.
 local BAN_MARGIN = {{published_ahead}} + {{tombstone_ttl}}
 
--- None of the leases would have lasted beyond `expiry`.
-local function ban_reclaims(record, ids, expiry, channel)
+-- None of the leases would have lasted beyond `expiry`. Each message ends with `suffix`.
+local function ban_reclaims(record, ids, expiry, channel, suffix)
   local tombstones = {}
   for i, id in ipairs(ids) do
     -- Unlike a grant, this does not depend on who receives it, so it may be replicated.
-    redis.pcall('PUBLISH', channel .. ':keys', 'revoked ' .. id .. ' ' .. record.key)
+    redis.pcall('PUBLISH', channel .. ':keys', 'revoked ' .. id .. suffix)
     tombstones[i] = 'revoked ' .. id
   end
   add_tombstones(record, tombstones, expiry + BAN_MARGIN)

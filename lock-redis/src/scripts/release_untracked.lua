@@ -21,7 +21,8 @@ remove_expired(record)
 
 local lease = find_lease(record, id)
 local has_holder = is_held(lease)
-if has_holder then ban_reclaims(record, { id }, lease.expiry, ARGV[4]) end
+-- Without the record's name, the message concerns only a process that tracks the lease.
+if has_holder then ban_reclaims(record, { id }, lease.expiry, ARGV[4], '') end
 local reply = release()
 
 local is_released = has_holder or reply[1] == {{RELEASE_ALREADY_DONE}}

@@ -41,7 +41,7 @@ elseif record.used > 0 then
 end
 
 if #ids > 0 then
-  ban_reclaims(record, ids, latest_expiry, ARGV[3])
+  ban_reclaims(record, ids, latest_expiry, ARGV[3], ' ' .. record.key)
   hand_off(record, ARGV[1], ARGV[2])
 end
 

@@ -182,7 +182,10 @@ async fn tokens_increase_after_an_older_lease_is_reclaimed() {
         let mut releasing = first.release(request.key(), request.id());
         assert!(futures::poll!(&mut releasing).is_pending());
 
-        second.release(request.key(), request.id()).await.unwrap();
+        // Without a quarantine, this has the effect of the holder's own release.
+        let copy = connect(defaults(server.url()).without_quarantine(), plain).await;
+        copy.release(request.key(), request.id()).await.unwrap();
+        drop(copy);
         let last = acquire_and_release(&*second).await;
         assert_expiring_and_delete_records(&server);
 

@@ -7,12 +7,13 @@ use leasehold_redis::RedisBackend;
 
 use crate::support::{RedisServer, Relay, defaults, eventually, lenient_locker, long_ttl};
 
-/// `holder` uses `backend`, which connects through `relay`. `other` uses `direct`, which does not.
+/// `holder` uses `backend`, which connects through `relay`. `other` and `direct` do not.
 struct Fixture {
     relay: Relay,
     holder: Locker,
     backend: Arc<RedisBackend>,
-    direct: Arc<RedisBackend>,
+    /// Tracks no leases, so that its release has the effect of the holder's own.
+    direct: RedisBackend,
     other: Locker,
     server: RedisServer,
 }
@@ -24,8 +25,8 @@ impl Fixture {
         let connect = |url| defaults(url).connect();
         let backend = Arc::new(connect(relay.url()).await.unwrap());
         let holder = lenient_locker(Arc::clone(&backend));
-        let direct = Arc::new(connect(server.url()).await.unwrap());
-        let other = Locker::new(Arc::clone(&direct));
+        let direct = defaults(server.url()).without_quarantine().connect().await.unwrap();
+        let other = Locker::new(connect(server.url()).await.unwrap());
 
         // A process always publishes its first lease, so that one can't be a short hold.
         for locker in [&holder, &other] {
