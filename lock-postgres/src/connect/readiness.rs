@@ -1,10 +1,11 @@
 //! Gives callers extra time to connect on first use and after an idle period.
 //!
-//! The connection attempt continues after that time has expired.
+//! The connection attempt continues after that time has expired. Callers spend it before their
+//! operation if the connection is known to be closed, and otherwise during their operation.
 
 use std::time::Duration;
 
-use leasehold::{Runtime, Timestamp, timeout_at};
+use leasehold::{__internal::Mutex, Runtime, Timestamp, timeout_at};
 use tokio::{sync::watch, task::unconstrained};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,21 +19,25 @@ enum State {
     Connected,
 }
 
-pub(super) struct Readiness(watch::Sender<State>);
+pub(super) struct Readiness {
+    state: watch::Sender<State>,
+    /// When the first attempt to connect after the last idle period, or its allowance, is over.
+    reconnect_end: Mutex<Option<Timestamp>>,
+}
 
 impl Readiness {
     pub(super) fn new(allowance: Duration) -> Self {
-        Self(watch::Sender::new(State::Idle(allowance)))
+        Self { state: watch::Sender::new(State::Idle(allowance)), reconnect_end: Mutex::new(None) }
     }
 
     /// Whether there has been a connection since the process was last idle.
     pub(super) fn was_connected(&self) -> bool {
-        *self.0.borrow() == State::Connected
+        *self.state.borrow() == State::Connected
     }
 
     /// Waits until the attempt to connect or its allowance is over. The first caller `begin`s it.
     pub(super) async fn wait(&self, runtime: &Runtime, begin: impl FnOnce() + Send) {
-        let is_first = self.0.send_if_modified(|state| {
+        let is_first = self.state.send_if_modified(|state| {
             let State::Idle(allowance) = *state else { return false };
             *state = State::Connecting(runtime.now() + allowance);
             true
@@ -41,19 +46,31 @@ impl Readiness {
             begin();
         }
 
-        let mut states = self.0.subscribe();
+        let mut states = self.state.subscribe();
         let State::Connecting(deadline) = *states.borrow_and_update() else { return };
         // Under a `block_on` within a task, tokio's budget is never refilled.
         timeout_at(runtime.clock(), deadline, unconstrained(states.changed())).await;
     }
 
-    pub(super) fn record_attempt(&self, has_succeeded: bool) {
+    /// Until when operations that are under way wait for a connection outside of their timeouts.
+    pub(super) fn reconnect_end(&self) -> Option<Timestamp> {
+        *self.reconnect_end.lock()
+    }
+
+    pub(super) fn allow_reconnect_until(&self, deadline: Timestamp) {
+        *self.reconnect_end.lock() = Some(deadline);
+    }
+
+    pub(super) fn record_attempt(&self, has_succeeded: bool, now: Timestamp) {
+        if let Some(end) = &mut *self.reconnect_end.lock() {
+            *end = now.min(*end);
+        }
         if !self.was_connected() {
-            self.0.send_replace(if has_succeeded { State::Connected } else { State::Failed });
+            self.state.send_replace(if has_succeeded { State::Connected } else { State::Failed });
         }
     }
 
     pub(super) fn become_idle(&self, allowance: Duration) {
-        self.0.send_replace(State::Idle(allowance));
+        self.state.send_replace(State::Idle(allowance));
     }
 }

@@ -33,6 +33,8 @@ mod hosts;
 #[cfg(feature = "__slow_tests")]
 mod idle_connection;
 #[cfg(feature = "__slow_tests")]
+mod idle_reconnect;
+#[cfg(feature = "__slow_tests")]
 mod idle_waiters;
 mod install;
 mod keys_and_queues;

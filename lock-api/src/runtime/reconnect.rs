@@ -1,0 +1,32 @@
+//! Lets a backend exempt a reconnect from the timeouts around an operation.
+//!
+//! [`first_connection`](crate::LockBackend::first_connection) can't serve for this: it is awaited
+//! before the operation, and tells the locker that nothing was sent, so that no release is needed.
+//! The report travels with the poll instead, which also takes it through wrappers.
+
+use std::cell::Cell;
+
+use crate::Timestamp;
+
+thread_local! {
+    static REPORT: Cell<Option<Timestamp>> = const { Cell::new(None) };
+}
+
+/// Reports that the operation that this thread is polling has waited for a connection until `end`,
+/// or will at most. The operation's timeouts then leave it time for a response after that.
+///
+/// A report counts for one poll, so repeat it whenever the operation is pending.
+#[inline]
+pub fn report_reconnect(end: Timestamp) {
+    REPORT.set(Some(end));
+}
+
+/// Discards this thread's last report, and returns whether there was one.
+pub(super) fn discard_report() -> bool {
+    REPORT.take().is_some()
+}
+
+/// This thread's last report. It stays in place for the timeouts further out.
+pub(super) fn reported_end() -> Option<Timestamp> {
+    REPORT.get()
+}
