@@ -4,7 +4,7 @@ use futures::future::join;
 use tokio_postgres::Client;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Listening {
+pub(crate) enum Listening {
     /// A pooler may share the session, a `listen_url` has a connection of its own, or the user may
     /// not call `pg_notify`.
     #[default]
@@ -14,16 +14,16 @@ pub(super) enum Listening {
 }
 
 #[derive(Default)]
-pub(super) struct Channel {
+pub(crate) struct Channel {
     /// What holds for the next statement.
-    pub(super) listening: Listening,
+    pub(crate) listening: Listening,
     /// What must be sent for that.
     change: Option<String>,
 }
 
 impl Channel {
     /// Starts or stops listening on the channel `name`, from the next statement on.
-    pub(super) fn listen_if(&mut self, is_wanted: bool, name: &str) {
+    pub(crate) fn listen_if(&mut self, is_wanted: bool, name: &str) {
         (self.listening, self.change) = match (self.listening, is_wanted) {
             (Listening::Off, true) => (Listening::On, Some(format!("LISTEN {name}"))),
             (Listening::On, false) => (Listening::Off, Some(format!("UNLISTEN {name}"))),

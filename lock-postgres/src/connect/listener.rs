@@ -19,7 +19,7 @@ const TEST_NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Listens whenever the process `is_active`. While it receives nothing, waiters poll.
-pub(super) async fn listen(
+pub(crate) async fn listen(
     dialer: &Dialer,
     inbox: &Inbox,
     test_wanted: &Notify,

@@ -19,24 +19,24 @@ enum State {
     Connected,
 }
 
-pub(super) struct Readiness {
+pub(crate) struct Readiness {
     state: watch::Sender<State>,
     /// When the first attempt to connect after the last idle period, or its allowance, is over.
     reconnect_end: Mutex<Option<Timestamp>>,
 }
 
 impl Readiness {
-    pub(super) fn new(allowance: Duration) -> Self {
+    pub(crate) fn new(allowance: Duration) -> Self {
         Self { state: watch::Sender::new(State::Idle(allowance)), reconnect_end: Mutex::new(None) }
     }
 
     /// Whether there has been a connection since the process was last idle.
-    pub(super) fn was_connected(&self) -> bool {
+    pub(crate) fn was_connected(&self) -> bool {
         *self.state.borrow() == State::Connected
     }
 
     /// Waits until the attempt to connect or its allowance is over. The first caller `begin`s it.
-    pub(super) async fn wait(&self, runtime: &Runtime, begin: impl FnOnce() + Send) {
+    pub(crate) async fn wait(&self, runtime: &Runtime, begin: impl FnOnce() + Send) {
         let is_first = self.state.send_if_modified(|state| {
             let State::Idle(allowance) = *state else { return false };
             *state = State::Connecting(runtime.now() + allowance);
@@ -53,7 +53,7 @@ impl Readiness {
     }
 
     /// Until when operations that are under way wait for a connection outside of their timeouts.
-    pub(super) fn reconnect_end(&self) -> Option<Timestamp> {
+    pub(crate) fn reconnect_end(&self) -> Option<Timestamp> {
         *self.reconnect_end.lock()
     }
 
@@ -61,7 +61,7 @@ impl Readiness {
         *self.reconnect_end.lock() = Some(deadline);
     }
 
-    pub(super) fn record_attempt(&self, has_succeeded: bool, now: Timestamp) {
+    pub(crate) fn record_attempt(&self, has_succeeded: bool, now: Timestamp) {
         if let Some(end) = &mut *self.reconnect_end.lock() {
             *end = now.min(*end);
         }

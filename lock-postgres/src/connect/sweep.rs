@@ -38,20 +38,20 @@ pub(super) fn statements(settings: &ValidatedConfig, limit: Duration) -> String 
 }
 
 /// Whether a sweep has left claims for another one.
-pub(super) fn has_more_to_sweep(reply: &Reply) -> bool {
+pub(crate) fn has_more_to_sweep(reply: &Reply) -> bool {
     matches!(reply.answers[..], [Response::Done(false)])
 }
 
 /// The sweeps that have failed since the last success.
 #[derive(Default)]
-pub(super) struct Failures {
+pub(crate) struct Failures {
     cancellations: u32,
     has_warned: bool,
 }
 
 impl Failures {
     /// Records the failure of a short sweep, and asks for a long one if that may help.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         error: &Error,
         settings: &ValidatedConfig,
@@ -71,7 +71,7 @@ impl Failures {
 }
 
 /// Does a long sweep whenever one is `wanted`. This never ends.
-pub(super) async fn serve_long_sweeps(settings: &ValidatedConfig, wanted: &Notify) {
+pub(crate) async fn serve_long_sweeps(settings: &ValidatedConfig, wanted: &Notify) {
     let mut has_warned = false;
     loop {
         wanted.notified().await;

@@ -7,22 +7,11 @@ use leasehold::{Effect, Error, Result, Timestamp, backend::ServerClock, timeout_
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::{
-    Link,
-    activity::IdleTracker,
-    backlog::Backlog,
-    channel::Listening,
-    connection::{Connection, Shared},
-    interest::Interest,
-    linger::Linger,
-    listener::listen,
-    pause_log::PauseLog,
-    recent_holds::RecentHolds,
-    settings::ValidatedConfig,
-    submission::Submission,
-    sweep,
-    unsent::UnsentRequests,
+    activity::IdleTracker, backlog::Backlog, interest::Interest, linger::Linger,
+    pause_log::PauseLog, recent_holds::RecentHolds, submission::Submission, unsent::UnsentRequests,
 };
 use crate::{
+    connect::{Connection, Link, Listening, Shared, ValidatedConfig, listen, sweep},
     error::{busy, leaves_connection_usable},
     inbox::Inbox,
     pause::{MAX_TTL_WAIT, Pause},

@@ -2,8 +2,7 @@
 
 use leasehold::observe;
 
-use super::ValidatedConfig;
-use crate::pause::Pause;
+use crate::{connect::ValidatedConfig, pause::Pause};
 
 /// A pause goes through these from the last to the first.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,14 @@
-//! Passes the operations of all tasks to the one task that has the connection.
+//! Passes the operations of all tasks to the one task that has the connection, in batches.
+
+mod activity;
+mod backlog;
+mod interest;
+mod linger;
+mod pause_log;
+mod recent_holds;
+mod submission;
+mod unsent;
+mod worker;
 
 use std::{future::poll_fn, pin::pin, sync::Arc};
 
@@ -13,14 +23,10 @@ use tokio::{
     task::unconstrained,
 };
 
-use super::{
-    connection::Shared,
-    readiness::Readiness,
-    settings::ValidatedConfig,
-    submission::{Priority, Submission},
-    worker,
-};
+pub(crate) use self::submission::Priority;
+use self::submission::Submission;
 use crate::{
+    connect::{Readiness, Shared, ValidatedConfig},
     error::{id_reused, stopped},
     inbox::Inbox,
     min_holds::MinHoldTracker,
