@@ -37,35 +37,51 @@ pub(super) fn statements(settings: &ValidatedConfig, limit: Duration) -> String 
     ))
 }
 
-/// Whether a sweep has left claims for another one.
-pub(crate) fn has_more_to_sweep(reply: &Reply) -> bool {
-    matches!(reply.answers[..], [Response::Done(false)])
+/// Whether another sweep should follow at once.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Finished,
+    ClaimsLeft,
+}
+
+impl Outcome {
+    pub(crate) fn of(reply: &Reply) -> Self {
+        match reply.answers[..] {
+            [Response::Done(false)] => Self::ClaimsLeft,
+            _ => Self::Finished,
+        }
+    }
 }
 
 /// The sweeps that have failed since the last success.
-#[derive(Default)]
-pub(crate) struct Failures {
+pub(crate) struct Failures<'a> {
+    settings: &'a ValidatedConfig,
+    long_sweep_wanted: &'a Notify,
     cancellations: u32,
     has_warned: bool,
 }
 
-impl Failures {
+impl<'a> Failures<'a> {
+    pub(crate) const fn new(settings: &'a ValidatedConfig, long_sweep_wanted: &'a Notify) -> Self {
+        Self { settings, long_sweep_wanted, cancellations: 0, has_warned: false }
+    }
+
+    pub(crate) const fn clear(&mut self) {
+        self.cancellations = 0;
+        self.has_warned = false;
+    }
+
     /// Records the failure of a short sweep, and asks for a long one if that may help.
-    pub(crate) fn add(
-        &mut self,
-        error: &Error,
-        settings: &ValidatedConfig,
-        long_sweep_wanted: &Notify,
-    ) {
+    pub(crate) fn add(&mut self, error: &Error) {
         if error.code() == Some(QUERY_CANCELED) {
             self.cancellations += 1;
             if self.cancellations == CANCELLATIONS {
                 self.cancellations = 0;
-                long_sweep_wanted.notify_waiters();
+                self.long_sweep_wanted.notify_waiters();
             }
         } else if !self.has_warned {
             self.has_warned = true;
-            warn(settings, error);
+            warn(self.settings, error);
         }
     }
 }
@@ -95,7 +111,7 @@ async fn long_sweep(settings: &ValidatedConfig) -> Result<()> {
         let reply =
             timeout_at(runtime.clock(), runtime.now() + timeout, link.query_script(&sql)).await;
         let reply = reply.ok_or_else(|| Error::no_answer("sweep", timeout))??;
-        if !has_more_to_sweep(&reply) {
+        if Outcome::of(&reply) == Outcome::Finished {
             link.close();
             return Ok(());
         }

@@ -2,10 +2,12 @@
 
 mod activity;
 mod backlog;
+mod intake;
 mod interest;
 mod linger;
 mod pause_log;
 mod recent_holds;
+mod server_state;
 mod submission;
 mod unsent;
 mod worker;

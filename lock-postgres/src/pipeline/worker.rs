@@ -3,19 +3,18 @@
 use std::{future::pending, ops::ControlFlow, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use leasehold::{Effect, Error, Result, Timestamp, backend::ServerClock, timeout_at};
+use leasehold::{Result, Timestamp, timeout_at};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::{
-    activity::IdleTracker, backlog::Backlog, interest::Interest, linger::Linger,
-    pause_log::PauseLog, recent_holds::RecentHolds, submission::Submission, unsent::UnsentRequests,
+    intake::Intake, interest::Interest, server_state::ServerState, submission::Submission,
 };
 use crate::{
     connect::{Connection, Link, Listening, Shared, ValidatedConfig, listen, sweep},
     error::{busy, leaves_connection_usable},
     inbox::Inbox,
-    pause::{MAX_TTL_WAIT, Pause},
-    protocol::{Batch, Reply, Response},
+    pause::MAX_TTL_WAIT,
+    protocol::{Batch, Response},
 };
 
 /// How often an active process deletes expired claims. This also detects a dead connection.
@@ -40,27 +39,16 @@ pub(super) async fn run(
     let long_sweep_wanted = &Notify::new();
     let (is_active, while_active) = watch::channel(true);
 
-    let intake = Intake {
-        arrivals,
-        backlog: Backlog::default(),
-        unsent: UnsentRequests::default(),
-        linger: Linger::default(),
-        activity: IdleTracker::new(settings.dialer.runtime.now()),
-    };
     let worker = Worker {
         settings,
         inbox,
-        intake,
-        is_active,
-        test_wanted,
-        long_sweep_wanted,
-        next_sweep: Timestamp::ORIGIN,
-        failed_sweeps: sweep::Failures::default(),
+        intake: Intake::new(arrivals, settings.dialer.runtime.now()),
         connection: Connection::new(&shared),
+        server: ServerState::new(settings, inbox),
         interest: Interest::default(),
-        clock: ServerClock::default(),
-        pause: PauseLog::default(),
-        holds: RecentHolds::default(),
+        test_wanted,
+        next_sweep: Timestamp::ORIGIN,
+        failed_sweeps: sweep::Failures::new(settings, long_sweep_wanted),
     };
 
     let listening = async {
@@ -70,61 +58,9 @@ pub(super) async fn run(
         }
     };
     tokio::select! {
-        () = worker.serve(connected) => {}
+        () = worker.serve(connected, is_active) => {}
         () = sweep::serve_long_sweeps(settings, long_sweep_wanted) => {}
         () = listening => {}
-    }
-}
-
-/// The submissions that are not sent yet, and all that keeps track of submissions.
-struct Intake {
-    arrivals: mpsc::UnboundedReceiver<Submission>,
-    backlog: Backlog,
-    unsent: UnsentRequests,
-    linger: Linger,
-    activity: IdleTracker,
-}
-
-impl Intake {
-    fn add(&mut self, submission: Submission) {
-        self.activity.record_arrival(&submission);
-        if self.unsent.admit(&submission) {
-            self.linger.record_arrival(submission.arrived_at);
-            self.backlog.push(submission);
-        } else {
-            submission.respond(Ok(Response::Done(false)));
-        }
-    }
-
-    fn add_arrivals(&mut self) {
-        while let Ok(submission) = self.arrivals.try_recv() {
-            self.add(submission);
-        }
-    }
-
-    /// Runs for as long as the response for the `sent` submissions is overdue. It fails their
-    /// callers, and those who wait behind them, unless they [keep waiting](Submission::overdue).
-    async fn fail_overdue(
-        &mut self,
-        sent: &mut [Vec<Submission>],
-        settings: &ValidatedConfig,
-        server_is_working: impl Fn() -> bool + Send,
-    ) {
-        let runtime = &settings.dialer.runtime;
-        let timeout = settings.response_timeout.get();
-        let no_response = Error::no_answer("batch", timeout);
-        let unsent = no_response.clone().with_effect(Effect::None);
-
-        loop {
-            let began = runtime.now();
-            for submission in sent.iter_mut().flatten() {
-                submission.overdue(&no_response, server_is_working());
-            }
-
-            runtime.sleep(timeout).await;
-            self.add_arrivals();
-            self.backlog.fail_overdue(began, &unsent, server_is_working());
-        }
     }
 }
 
@@ -132,36 +68,45 @@ struct Worker<'a> {
     settings: &'a ValidatedConfig,
     inbox: &'a Inbox,
     intake: Intake,
-    is_active: watch::Sender<bool>,
+    connection: Connection<'a>,
+    server: ServerState<'a>,
+    interest: Interest,
     /// The listener's request for a test message.
     test_wanted: &'a Notify,
-    long_sweep_wanted: &'a Notify,
     next_sweep: Timestamp,
-    failed_sweeps: sweep::Failures,
-    connection: Connection<'a>,
-    interest: Interest,
-    clock: ServerClock,
-    pause: PauseLog,
-    holds: RecentHolds,
+    failed_sweeps: sweep::Failures<'a>,
+}
+
+/// Why an active period has ended.
+#[derive(PartialEq, Eq)]
+enum Stop {
+    Idle,
+    /// No more submissions can come.
+    Closed,
 }
 
 impl Worker<'_> {
-    async fn serve(mut self, connected: Option<oneshot::Sender<Result<()>>>) {
+    /// Alternates between active and idle periods, and tells the listener whether it `is_active`.
+    async fn serve(
+        mut self,
+        connected: Option<oneshot::Sender<Result<()>>>,
+        is_active: watch::Sender<bool>,
+    ) {
         if let Some(caller) = connected {
             // The first call is a sweep, since a short-lived process gets to no other.
             let _caller_may_be_gone = caller.send(self.sweep().await.map(drop));
         }
 
-        while self.serve_until_idle().await.is_continue() {
-            self.is_active.send_replace(false);
-            self.pause.record_inactivity();
+        while self.serve_until_idle().await == Stop::Idle {
+            is_active.send_replace(false);
+            self.server.pause.record_inactivity();
 
             let Some(submission) = self.wait_while_idle().await else { break };
             self.intake.add(submission);
-            self.is_active.send_replace(true);
+            is_active.send_replace(true);
         }
         self.connection.close();
-        self.pause.record_inactivity();
+        self.server.pause.record_inactivity();
     }
 
     /// Waits for the next submission, and disconnects unless the connection is worth keeping.
@@ -179,9 +124,8 @@ impl Worker<'_> {
         self.intake.arrivals.recv().await
     }
 
-    /// Sends submissions and sweeps until the process is idle. Breaks if no more submissions can
-    /// come.
-    async fn serve_until_idle(&mut self) -> ControlFlow<()> {
+    /// Sends submissions and sweeps until the process is idle, or the pipeline is closed.
+    async fn serve_until_idle(&mut self) -> Stop {
         let runtime = &self.settings.dialer.runtime;
         self.next_sweep = runtime.now() + SWEEP_INTERVAL;
 
@@ -190,7 +134,9 @@ impl Worker<'_> {
             if due > runtime.now() {
                 let until = due.min(self.next_sweep).min(self.interest.next_due());
                 let waiting = timeout_at(runtime.clock(), until, self.wait_for_work());
-                waiting.await.unwrap_or(ControlFlow::Continue(()))?;
+                if let Some(ControlFlow::Break(stop)) = waiting.await {
+                    return stop;
+                }
             }
             if self.intake.backlog.next_due() <= runtime.now() {
                 self.send_backlog().await;
@@ -208,38 +154,32 @@ impl Worker<'_> {
                 self.inbox.revocations.notify_may_have_missed();
             }
 
-            if now >= self.next_sweep
-                && let Some(interval) = self.sweep_when_due().await
-            {
+            if now >= self.next_sweep {
+                let interval = match self.sweep().await {
+                    // The next sweep stays due, so that sweeps alternate with the submissions.
+                    Ok(sweep::Outcome::ClaimsLeft) => continue,
+                    // A holder misses revocations until it has a connection again.
+                    Err(_) if self.wants_revocations() => MIN_SWEEP_INTERVAL,
+                    Ok(sweep::Outcome::Finished) | Err(_) => SWEEP_INTERVAL,
+                };
                 self.next_sweep = runtime.now() + interval;
+
                 self.intake.add_arrivals();
                 self.intake.activity.record_sweep(now);
-                self.holds.forget_ended(now);
-                if self.intake.activity.is_idle(now)
-                    && self.intake.backlog.next_due() == Timestamp::MAX
-                {
-                    return ControlFlow::Continue(());
+                self.server.holds.forget_ended(now);
+                if self.intake.is_idle(now) {
+                    return Stop::Idle;
                 }
             }
         }
     }
 
-    /// Sweeps, and returns the time until the next sweep. `None` if this one has left something, so
-    /// that sweeps alternate with the submissions.
-    async fn sweep_when_due(&mut self) -> Option<Duration> {
-        match self.sweep().await {
-            Ok(is_complete) => is_complete.then_some(SWEEP_INTERVAL),
-            // A holder misses revocations until it has a connection again.
-            Err(_) if self.interest.should_listen() && self.intake.activity.holds_leases() => {
-                Some(MIN_SWEEP_INTERVAL)
-            }
-            Err(_) => Some(SWEEP_INTERVAL),
-        }
+    fn wants_revocations(&self) -> bool {
+        self.interest.should_listen() && self.intake.activity.holds_leases()
     }
 
-    /// Breaks if no more submissions can come. Notices meanwhile if the server closes the
-    /// connection.
-    async fn wait_for_work(&mut self) -> ControlFlow<()> {
+    /// Waits for a submission, the listener's request, or the server's close of the connection.
+    async fn wait_for_work(&mut self) -> ControlFlow<Stop> {
         let expects_revocations =
             self.connection.listening() == Listening::On && self.intake.activity.holds_leases();
 
@@ -250,7 +190,7 @@ impl Worker<'_> {
             },
             submission = self.intake.arrivals.recv() => match submission {
                 Some(submission) => self.intake.add(submission),
-                None => return ControlFlow::Break(()),
+                None => return ControlFlow::Break(Stop::Closed),
             },
             () = self.test_wanted.notified() => self.test_wanted.notify_one(),
         }
@@ -261,36 +201,19 @@ impl Worker<'_> {
         self.connection.take(self.intake.activity.holds_leases()).await
     }
 
-    /// Adds the submissions that have come, and those that are worth a short wait.
-    async fn gather(&mut self) {
-        let clock = self.settings.dialer.runtime.clock();
-        let intake = &mut self.intake;
-        loop {
-            intake.add_arrivals();
-
-            let until = intake.linger.waits_until().filter(|_| !intake.backlog.fills_batch());
-            let Some(until) = until else { return };
-            let Some(Some(submission)) = timeout_at(clock, until, intake.arrivals.recv()).await
-            else {
-                return;
-            };
-            intake.add(submission);
-        }
-    }
-
     async fn send_backlog(&mut self) {
+        let runtime = &self.settings.dialer.runtime;
         let link = self.link().await;
-        self.gather().await;
+        self.intake.gather(runtime.clock()).await;
         let link = match link {
             Ok(link) => link,
             // The whole backlog fails, so that nothing piles up while the server is unreachable.
             Err(error) => {
-                self.holds.record_failure();
+                self.server.holds.record_failure();
                 return self.intake.backlog.fail(&error);
             }
         };
 
-        let runtime = &self.settings.dialer.runtime;
         let sent = runtime.now();
         let capacity = link.capacity(self.intake.backlog.renewals());
         let mut batches = self.intake.backlog.take(capacity, sent);
@@ -316,7 +239,7 @@ impl Worker<'_> {
                 );
             }
             Err(error) => {
-                self.holds.record_failure();
+                self.server.holds.record_failure();
                 for submission in submissions {
                     self.intake.activity.record_sent(&submission, None, now);
                     submission.respond(match self.connection.was_stale() {
@@ -358,8 +281,8 @@ impl Worker<'_> {
         }
     }
 
-    /// Sweeps once, and says whether that is all for now. It fails only if the connection does.
-    async fn sweep(&mut self) -> Result<bool> {
+    /// Sweeps once. It fails only if the connection does.
+    async fn sweep(&mut self) -> Result<sweep::Outcome> {
         let mut link = self.link().await?;
         let sent = self.settings.dialer.runtime.now();
         self.interest.review(&self.intake.activity, sent);
@@ -370,15 +293,14 @@ impl Worker<'_> {
 
         match self.connection.sweep(link, when_overdue).await {
             Ok(reply) => {
-                self.failed_sweeps = sweep::Failures::default();
-                self.note_server(&reply, sent);
-                let limit = reply.confirmation_limit();
-                self.inbox.revocations.notify_confirmations_limited(limit, sent);
-                Ok(!sweep::has_more_to_sweep(&reply))
+                self.failed_sweeps.clear();
+                self.server.update(&reply, sent, &mut self.intake.backlog);
+                self.server.report_limit(&reply, sent);
+                Ok(sweep::Outcome::of(&reply))
             }
             Err(error) if leaves_connection_usable(&error) => {
-                self.failed_sweeps.add(&error, self.settings, self.long_sweep_wanted);
-                Ok(true)
+                self.failed_sweeps.add(&error);
+                Ok(sweep::Outcome::Finished)
             }
             Err(error) => Err(error),
         }
@@ -419,24 +341,17 @@ impl Worker<'_> {
             self.intake.fail_overdue(submissions, self.settings, self.connection.work_detector());
         let sent = runtime.now();
         let replies = self.connection.call(link, client, &batches, when_overdue).await?;
-        if let Some(last) = replies.last() {
-            self.note_server(last, sent);
-        }
 
+        if let Some(last) = replies.last() {
+            self.server.update(last, sent, &mut self.intake.backlog);
+        }
         for (reply, _) in replies.iter().zip(&batches).filter(|(_, batch)| batch.asks_limit) {
-            self.inbox.revocations.notify_confirmations_limited(reply.confirmation_limit(), sent);
+            self.server.report_limit(reply, sent);
         }
 
         let mut responses = Vec::new();
-        for (mut reply, batch) in replies.into_iter().zip(submissions.iter()) {
-            self.explain_refusals(&mut reply);
-            for (submission, response) in batch.iter().zip(&reply.answers) {
-                self.holds.record(submission, response, &reply, runtime.now());
-            }
-            reply.messages.iter().flatten().for_each(|message| self.inbox.deliver_reply(message));
-            responses.extend(
-                reply.answers.into_iter().map(|answer| answer.with_quarantine(reply.quarantine)),
-            );
+        for (reply, batch) in replies.into_iter().zip(submissions.iter()) {
+            responses.extend(self.server.unpack(reply, batch));
         }
         for response in &mut responses {
             match response {
@@ -449,38 +364,5 @@ impl Worker<'_> {
             }
         }
         Ok(responses)
-    }
-
-    /// Acts on what a reply says of the server.
-    fn note_server(&mut self, reply: &Reply, sent: Timestamp) {
-        let runtime = &self.settings.dialer.runtime;
-        self.clock.compare(sent, runtime.clock(), reply.now, &self.inbox.revocations);
-
-        for submission in self.holds.take_due(reply, runtime.now()) {
-            self.intake.backlog.push(submission);
-        }
-
-        // Behind a pooler, or after a restore in place, no new connection shows the loss.
-        let is_new_pause = self.pause.record(&Pause::of_reply(reply), self.settings);
-        if is_new_pause {
-            self.inbox.revocations.notify_may_have_missed();
-        }
-    }
-
-    /// Tells the lockers why the reply has refused requests for a quarantine, if it has.
-    fn explain_refusals(&self, reply: &mut Reply) {
-        let is_refusal =
-            |answer: &Response| matches!(answer, Response::Held(held) if held.is_quarantine());
-        if !reply.answers.iter().any(is_refusal) {
-            return;
-        }
-
-        let pause = Pause::of_reply(reply);
-        self.inbox.revocations.notify_quarantine_explained(&pause.explain(&self.settings.schema));
-        for answer in &mut reply.answers {
-            if let Response::Held(held) = answer {
-                held.pause = Some(Box::new(pause));
-            }
-        }
     }
 }
