@@ -11,12 +11,14 @@ use std::{
 };
 
 use leasehold::{
-    __internal::{Mutex, SILENCE_TIMEOUT},
-    Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp, timeout_at,
+    __internal::Mutex, Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp, timeout_at,
 };
 use tokio::sync::Notify;
 
 use crate::{MemoryBackend, backend::respond};
+
+/// How long a call waits for an unreachable backend. The network backends wait as long.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A call recorded by a [`MemoryBackend`].
 ///

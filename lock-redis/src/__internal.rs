@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::__internal::Timeout;
+use leasehold_net::Timeout;
 
 use crate::config::RedisConfig;
 pub use crate::config::{Machine, Socket};

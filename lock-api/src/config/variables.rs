@@ -1,8 +1,7 @@
 //! Refuses environment variables that were meant as settings, but would be ignored.
 //!
-//! A process that ignores its key prefix or schema takes other locks than its peers, and nothing
-//! would reveal that. Other unknown names must pass: Kubernetes sets `LEASEHOLD_REDIS_PORT` by
-//! itself, and a job has variables of its own. No error shows a value, which may be a secret.
+//! Other unknown names must pass: the platform may set some under the same prefix, and a job has
+//! variables of its own. No error shows a value, which may be a secret.
 
 use std::{cell::RefCell, collections::BTreeSet, env};
 
@@ -10,32 +9,14 @@ use crate::{Effect, Error, ErrorKind, Result, setting};
 
 /// The conventional prefix of the variables for a `Locker`, which the CLI reads.
 pub const LOCKER_PREFIX: &str = "LEASEHOLD_";
-/// The same for Redis.
-pub const REDIS_PREFIX: &str = "LEASEHOLD_REDIS_";
-/// The same for PostgreSQL.
-pub const POSTGRES_PREFIX: &str = "LEASEHOLD_POSTGRES_";
-const PREFIXES: [&str; 3] = [LOCKER_PREFIX, REDIS_PREFIX, POSTGRES_PREFIX];
 
 /// A shorter name is one typing error away from other words, as `URL` is from `URI`.
 const MIN_NAME_LEN: usize = 6;
-
-/// Each backend's setting that says where its locks are, and the names that people give it.
-const NAMESPACES: [(&str, &str, &[&str]); 2] = [
-    (REDIS_PREFIX, "PREFIX", &["PREFIX"]),
-    (POSTGRES_PREFIX, "LOCK_SCHEMA", &["LOCK_SCHEMA", "SCHEMA"]),
-];
-
-/// The other settings without which a backend works, but with less protection.
-const PROTECTIONS: [&str; 3] = ["ROOT_CERTIFICATE", "CLIENT_CERTIFICATE", "FULL_QUARANTINE"];
 
 /// The value of a variable, unless it is unset or blank.
 #[must_use]
 pub fn value_of(prefix: &str, name: &str) -> Option<String> {
     setting::environment(prefix)(name).filter(|value| !setting::trim(value).is_empty())
-}
-
-fn trimmed(prefix: &str, name: &str) -> Option<String> {
-    value_of(prefix, name).map(|value| setting::trim(&value).to_owned())
 }
 
 /// The names of a configuration's settings: those that `read` looks up.
@@ -53,26 +34,38 @@ pub fn setting_names<T>(
 /// Checks the environment for typing errors in the variables of these settings.
 ///
 /// # Errors
-/// [`Invalid`](ErrorKind::Invalid) if a variable differs from a setting's only in case, or by one
-/// typing error, unless both have the same value.
-pub fn reject_mistyped(prefix: &str, names: &BTreeSet<String>) -> Result<()> {
-    let variables = env::vars_os().filter_map(|(variable, _)| variable.into_string().ok());
-    for variable in variables {
-        let Some(name) = names.iter().find(|name| is_mistyped(&variable, prefix, name)) else {
-            continue;
-        };
-        if differs(trimmed("", &variable), &[trimmed(prefix, name)]) {
-            return Err(rejection(&variable, prefix, name));
-        }
+/// [`Invalid`](ErrorKind::Invalid) if [`find_mistyped`] finds one.
+pub(super) fn reject_mistyped(prefix: &str, names: &BTreeSet<String>) -> Result<()> {
+    match find_mistyped(prefix, &[LOCKER_PREFIX], names) {
+        Some((variable, name)) => Err(ignored_variable(&variable, prefix, name, None)),
+        None => Ok(()),
     }
-    Ok(())
 }
 
-fn is_mistyped(variable: &str, prefix: &str, name: &str) -> bool {
+/// Finds a variable that differs from a setting's only in case, or by one typing error, unless both
+/// have the same value. Returns it with the setting's name. The error may be in the prefix itself
+/// only if that is one of the `conventional` ones.
+#[must_use]
+pub fn find_mistyped<'a>(
+    prefix: &str,
+    conventional: &[&str],
+    names: &'a BTreeSet<String>,
+) -> Option<(String, &'a str)> {
+    let mut variables = env::vars_os().filter_map(|(variable, _)| variable.into_string().ok());
+    variables.find_map(|variable| {
+        let name = names.iter().find(|name| is_mistyped(&variable, prefix, conventional, name))?;
+        let value = value_of("", &variable)?;
+        let is_copy = value_of(prefix, name)
+            .is_some_and(|meant| setting::trim(&meant) == setting::trim(&value));
+        (!is_copy).then_some((variable, name.as_str()))
+    })
+}
+
+fn is_mistyped(variable: &str, prefix: &str, conventional: &[&str], name: &str) -> bool {
     // A program may have several similar prefixes of its own, and may number its variables.
     let (typed, meant) = match variable.strip_prefix(prefix) {
         Some(rest) => (rest, name.to_owned()),
-        None if PREFIXES.contains(&prefix) => (variable, format!("{prefix}{name}")),
+        None if conventional.contains(&prefix) => (variable, format!("{prefix}{name}")),
         None => return false,
     };
     let is_numbered = typed.contains(|character: char| character.is_ascii_digit());
@@ -83,68 +76,11 @@ fn is_mistyped(variable: &str, prefix: &str, name: &str) -> bool {
         && strsim::osa_distance(&typed.to_ascii_uppercase(), &meant) <= 1
 }
 
-/// Checks the environment for a backend's protective settings under another conventional prefix.
-/// A program's own `prefix` has no such siblings.
-///
-/// `namespace` is the key prefix or schema in use. `is_in_effect` says whether a certificate
-/// setting has the given value, or whether the full quarantine is on.
-///
-/// # Errors
-/// [`Invalid`](ErrorKind::Invalid) if such a variable asks for something that is not in effect.
-pub fn reject_misplaced(
-    prefix: &str,
-    names: &BTreeSet<String>,
-    namespace: &str,
-    is_in_effect: impl Fn(&str, &str) -> bool,
-) -> Result<()> {
-    let backend = NAMESPACES.into_iter().find(|(_, name, _)| names.contains(*name));
-    let (own_prefix, own_name, sibling) = match backend {
-        Some((own, name, _)) if prefix == own => (own, name, LOCKER_PREFIX),
-        Some((own, name, _)) if prefix == LOCKER_PREFIX => (own, name, own),
-        _ => return Ok(()),
-    };
-
-    for (right_prefix, right_name, spellings) in NAMESPACES {
-        // A host may use both servers, so the other backend's variables and their copies pass.
-        let is_other = right_prefix != own_prefix;
-        let mut allowed = vec![Some(namespace.to_owned())];
-        if is_other {
-            allowed.push(trimmed(right_prefix, right_name));
-            allowed.push(trimmed(prefix, right_name).filter(|_| prefix == LOCKER_PREFIX));
-        }
-
-        for name in spellings {
-            let mut places =
-                PREFIXES.into_iter().filter(|place| !is_other || *place != right_prefix);
-            if let Some(place) = places.find(|place| differs(trimmed(place, name), &allowed)) {
-                return Err(rejection(&format!("{place}{name}"), prefix, own_name));
-            }
-        }
-    }
-
-    for name in PROTECTIONS.into_iter().filter(|name| names.contains(*name)) {
-        let Some(value) = trimmed(sibling, name) else { continue };
-        let is_met = match (name, setting::parse::<bool>(&value)) {
-            ("FULL_QUARANTINE", Ok(false)) => true,
-            _ => is_in_effect(name, &value),
-        };
-        if !is_met {
-            return Err(rejection(&format!("{sibling}{name}"), prefix, name));
-        }
-    }
-    Ok(())
-}
-
-/// Whether a variable is set to none of these values.
-fn differs(value: Option<String>, allowed: &[Option<String>]) -> bool {
-    value.is_some_and(|value| !allowed.contains(&Some(value)))
-}
-
-fn rejection(variable: &str, prefix: &str, name: &str) -> Error {
-    let remedy = match NAMESPACES.iter().any(|(_, namespace, _)| *namespace == name) {
-        true => "Unset it to keep the current locks, or rename it, which moves them",
-        false => "Rename or unset it",
-    };
+/// The error for a `variable` that was meant as the setting `name`. The default `remedy` is to
+/// rename or unset it.
+#[must_use]
+pub fn ignored_variable(variable: &str, prefix: &str, name: &str, remedy: Option<&str>) -> Error {
+    let remedy = remedy.unwrap_or("Rename or unset it");
     let variable = variable.escape_debug();
     let message = format!("{variable} would be ignored: that setting is {prefix}{name}. {remedy}");
     Error::new(ErrorKind::Invalid, Effect::None, message)

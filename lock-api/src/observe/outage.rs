@@ -71,8 +71,8 @@ pub(crate) fn failed_attempt(error: &Error) {
     }
 }
 
-/// As [`failed_attempt`], for any call that still waits after its server's `silence`.
-pub(crate) fn stalled_attempt(silence: Duration) {
+/// Counts a failed attempt for any call that still waits after its server's `silence`.
+pub fn stalled_attempt(silence: Duration) {
     emit::count(series!(FAILED_ATTEMPTS));
     if silence >= LONG_STALL {
         emit::count(series!(SERVER_FAULTS, "kind" => "stall"));

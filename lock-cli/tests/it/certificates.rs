@@ -153,7 +153,7 @@ fn no_error_shows_a_private_key_from_any_setting() {
 
 #[test]
 fn unusable_client_key_does_not_block_a_new_root() {
-    use leasehold::__internal::tls::{Certificates, Pem, Reloading};
+    use leasehold_net::tls::{Certificates, Pem, Reloading};
 
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &'static str, content: &str| {
@@ -177,6 +177,6 @@ fn unusable_client_key_does_not_block_a_new_root() {
 #[test]
 fn error_shows_a_long_path_that_is_no_key() {
     let path = "/srv/billing/releases/current/config/certificates/production/ca.pem";
-    let read = leasehold::__internal::tls::Pem::read("root_certificate", path.as_bytes());
+    let read = leasehold_net::tls::Pem::read("root_certificate", path.as_bytes());
     assert!(read.unwrap_err().to_string().contains(path));
 }

@@ -1,6 +1,6 @@
 //! The validated configuration that all connections of a backend share.
 
-use leasehold::__internal::Timeout;
+use leasehold_net::Timeout;
 
 use super::Dialer;
 use crate::schema::LockSchema;

@@ -4,7 +4,8 @@
 //! synchronous standby while the old primary still runs.
 
 use futures::future::join_all;
-use leasehold::{__internal::Timeout, Result, observe};
+use leasehold::{Result, observe};
+use leasehold_net::Timeout;
 use serde::Deserialize;
 
 use super::{Dialer, Link, Server};

@@ -2,10 +2,8 @@
 
 use std::error::Error as StdError;
 
-use leasehold::{
-    __internal::{Credentials, CredentialsProvider, expose_credentials},
-    Error, Result,
-};
+use leasehold::{Error, Result};
+use leasehold_net::{Credentials, CredentialsProvider, expose_credentials};
 use redis::RedisConnectionInfo;
 
 use super::RedisConfig;

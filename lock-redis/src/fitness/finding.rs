@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-pub(crate) use leasehold::__internal::Severity;
 use leasehold::{Effect, Error, ErrorKind, Result};
+pub(crate) use leasehold_net::Severity;
 
 use crate::error::coded;
 

@@ -15,10 +15,8 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, pending, select, select_all},
 };
-use leasehold::{
-    __internal::{DIAL_INTERVAL, PROBE_DELAY},
-    Error, Result, Timestamp, observe,
-};
+use leasehold::{Error, Result, Timestamp, observe};
+use leasehold_net::{DIAL_INTERVAL, PROBE_DELAY};
 
 use super::{
     link::Link,

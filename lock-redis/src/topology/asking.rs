@@ -8,10 +8,8 @@ use std::{future::ready, time::Duration};
 use futures::{
     FutureExt as _, Stream, StreamExt as _, future::select_ok, stream::FuturesUnordered,
 };
-use leasehold::{
-    __internal::{DIAL_INTERVAL, PROMPT_REACTION, timeout},
-    Error, Result, observe,
-};
+use leasehold::{__internal::timeout, Error, Result, observe};
+use leasehold_net::{DIAL_INTERVAL, PROMPT_REACTION};
 use redis::ConnectionAddr;
 
 use super::{

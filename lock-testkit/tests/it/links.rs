@@ -35,7 +35,14 @@ fn every_relative_link_resolves() {
 /// A registry shows the README without the rest of the repository.
 #[test]
 fn crate_readmes_have_no_relative_file_links() {
-    let packages = ["lock-api", "lock-api/macros", "lock-memory", "lock-redis", "lock-testkit"];
+    let packages = [
+        "lock-api",
+        "lock-api/macros",
+        "lock-api/net",
+        "lock-memory",
+        "lock-redis",
+        "lock-testkit",
+    ];
     for package in packages {
         let path = root().join(package).join("README.md");
         for (line, link) in relative_links(&path) {

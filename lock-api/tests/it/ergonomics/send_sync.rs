@@ -3,11 +3,7 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use leasehold::{
-    __internal::{
-        Credentials, CredentialsProvider, Excerpt, FailureDetector, Listing, Mutex, Opaque,
-        Severity,
-        tls::{Certificates, Pem},
-    },
+    __internal::{Excerpt, Listing, Mutex, Opaque},
     Backoff, BackoffDelays, Capabilities, Capability, Config, ConfigBuilder, Contention,
     ContentionReason, Cursor, Downgrade, DriftAllowance, Effect, Election, Error, ErrorKind,
     Expiring, Extension, FencingToken, FirstLost, Guard, GuardSet, Handover, HealthReport, Holder,
@@ -46,12 +42,9 @@ fn every_public_type_is_send_and_sync() {
         BackoffDelays<'_>,
         Capabilities,
         Capability,
-        Certificates,
         Config,
         ConfigBuilder,
         Contention,
-        Credentials,
-        CredentialsProvider,
         Cursor,
         Downgrade,
         DriftAllowance,
@@ -108,7 +101,6 @@ fn every_public_type_is_send_and_sync() {
         Opaque<u8>,
         OsEntropy,
         Excerpt<u8>,
-        FailureDetector,
         Prefix<MemoryBackend>,
         QuorumBackend,
         Raise,
@@ -123,8 +115,6 @@ fn every_public_type_is_send_and_sync() {
         ServerClock,
         SeededEntropy,
         Semaphore,
-        Pem,
-        Severity,
         ShutdownReport,
         StaleFence,
         Standing,
@@ -140,8 +130,6 @@ fn every_public_type_is_send_and_sync() {
 
     let mut public = BTreeSet::new();
     collect_public_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut public);
-    // These need the feature `__tls`. The backends that enable it keep them in `Send` futures.
-    public.retain(|name| name != "Reloading" && name != "Trust");
     let missing: Vec<_> = public.iter().filter(|name| !checked.contains(name.as_str())).collect();
     assert!(public.len() > 60 && missing.is_empty(), "check these too: {missing:?}");
 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use leasehold::__internal::tls::Trust;
+use leasehold_net::tls::Trust;
 use rustls::{
     CertificateError, DigitallySignedStruct, Error, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use leasehold::{__internal::tls::Certificates, Error, Result};
+use leasehold::{Error, Result};
+use leasehold_net::tls::Certificates;
 
 use super::{Handshake, Mode, TlsSettings};
 

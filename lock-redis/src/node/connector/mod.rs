@@ -10,9 +10,10 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{
-    __internal::{Mutex, Opaque, PROBE_DELAY, PROMPT_REACTION, timeout},
+    __internal::{Mutex, Opaque, timeout},
     Error, Result, Runtime, Timestamp,
 };
+use leasehold_net::{PROBE_DELAY, PROMPT_REACTION};
 use redis::{ConnectionAddr, Msg};
 use tokio::sync::{mpsc, oneshot};
 

@@ -20,9 +20,10 @@ use futures::{
     stream::FuturesUnordered,
 };
 use leasehold::{
-    __internal::{DIAL_INTERVAL, Mutex, PROBE_DELAY, timeout},
+    __internal::{Mutex, timeout},
     Error, Result, Timestamp,
 };
+use leasehold_net::{DIAL_INTERVAL, PROBE_DELAY};
 use redis::{ConnectionAddr, Msg};
 use tokio::sync::mpsc;
 

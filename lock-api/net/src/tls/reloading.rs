@@ -2,8 +2,9 @@
 
 use std::{fmt, path::Path};
 
+use leasehold::{__internal::Mutex, Error, Result, observe};
+
 use super::{Certificates, Pem};
-use crate::{Error, Result, mutex::Mutex, observe};
 
 type Build<T> = dyn Fn(&Certificates) -> Result<T> + Send + Sync;
 

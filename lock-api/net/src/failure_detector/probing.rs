@@ -7,12 +7,9 @@
 use std::{future::pending, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use leasehold::{__internal::timeout, Clock, Timestamp, sleep, timeout_at};
 
 use super::FailureDetector;
-use crate::{
-    Clock, Timestamp,
-    time::{sleep, timeout, timeout_at},
-};
 
 /// A connection that was prompt so far is probed after this silence, or after a shorter timeout.
 pub const PROBE_DELAY: Duration = Duration::from_millis(500);
@@ -221,12 +218,12 @@ mod tests {
     };
 
     use futures::FutureExt as _;
+    use leasehold::Runtime;
 
     use super::{
         super::{HeldLeases, Timeout},
         *,
     };
-    use crate::Runtime;
 
     const SECOND: Duration = Duration::from_secs(1);
     const NEVER: Duration = Duration::from_hours(1);

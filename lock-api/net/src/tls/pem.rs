@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Error, Result, setting};
+use leasehold::{Error, Result, setting};
 
 /// No key is shorter in base64: an Ed25519 key has 64 characters, as has a line of PEM.
 const MIN_ENCODED_KEY: usize = 60;
@@ -32,7 +32,7 @@ impl Pem {
     /// Takes `given` itself if it is PEM text, and otherwise reads the file at that path.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) if the file can't be read.
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if the file can't be read.
     pub fn read(field: &'static str, given: &[u8]) -> Result<Self> {
         let given = String::from_utf8_lossy(given);
         let given = setting::trim(&given);

@@ -1,5 +1,6 @@
 //! Decides whether a server's certificate is trusted.
 
+use leasehold::observe;
 use rustls::{
     CertificateError::{Other, UnknownIssuer},
     DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -13,7 +14,6 @@ use rustls::{
 };
 
 use super::Pem;
-use crate::observe;
 
 /// Checks as rustls does, but also trusts a certificate that was itself given as a root.
 ///
@@ -33,8 +33,8 @@ impl Trust {
     /// Trusts the certificates in `root`, or without one the system's and the web's roots.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) if `root` has no certificate, or a damaged one.
-    pub fn new(root: Option<&Pem>, provider: &CryptoProvider) -> crate::Result<Self> {
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if `root` has no certificate, or a damaged one.
+    pub fn new(root: Option<&Pem>, provider: &CryptoProvider) -> leasehold::Result<Self> {
         let algorithms = provider.signature_verification_algorithms;
         let Some(root) = root else {
             return Ok(Self {

@@ -3,9 +3,8 @@
 use std::{error::Error as StdError, fmt, sync::Arc};
 
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use leasehold::{Effect, Error, ErrorKind, Result};
 use tokio::{runtime::Handle, sync::oneshot};
-
-use crate::{Effect, Error, ErrorKind, Result};
 
 /// A user name with a password or token. The `Debug` output hides both.
 #[derive(Clone)]

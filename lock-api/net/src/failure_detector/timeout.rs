@@ -8,12 +8,9 @@ use std::{
 };
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use leasehold::{__internal::timeout, Clock, Timestamp, timeout_at};
 
 use super::{PROBE_DELAY, SILENCE_TIMEOUT};
-use crate::{
-    Clock, Timestamp,
-    time::{timeout, timeout_at},
-};
 
 /// The default limit on connection setup while the server keeps responding.
 const MAX_CONNECT_TIME: Duration = Duration::from_secs(60);

@@ -16,11 +16,9 @@ pub use self::{
     probing::{DIAL_INTERVAL, PROBE_DELAY, PROMPT_REACTION, wait_for_late_response},
     timeout::Timeout,
 };
-use crate::{
-    Clock, Timestamp,
-    mutex::Mutex,
-    observe,
-    time::{timeout, timeout_at},
+use leasehold::{
+    __internal::{Mutex, stalled_attempt, timeout},
+    Clock, Timestamp, timeout_at,
 };
 
 /// A connection without any response for this long counts as dead, unless its server is known to be
@@ -197,7 +195,7 @@ impl FailureDetector {
             // Only the step that completes a multiple of the limit counts.
             let completes_limit = silence.as_nanos() % limit.as_nanos() < self.step.as_nanos();
             if state.counts_stalls && silence >= limit && completes_limit {
-                observe::stalled_attempt(silence);
+                stalled_attempt(silence);
             }
 
             // The connection to a silent server is kept beyond the limit, but no caller waits for
@@ -328,9 +326,9 @@ mod tests {
     use std::{future::pending, pin::pin};
 
     use futures::{FutureExt as _, future::join_all};
+    use leasehold::{Runtime, sleep};
 
     use super::*;
-    use crate::{Runtime, time::sleep};
 
     const STEP: Duration = Duration::from_millis(500);
 

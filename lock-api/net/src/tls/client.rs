@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use leasehold::{Error, Result};
 use rustls::{
     ClientConfig, InconsistentKeys,
     client::danger::ServerCertVerifier,
@@ -11,12 +12,11 @@ use rustls::{
 };
 
 use super::{Certificates, Pem};
-use crate::{Error, Result};
 
 /// A configuration that checks the server with `verifier`, and presents `identity` to it.
 ///
 /// # Errors
-/// [`Unsupported`](crate::ErrorKind::Unsupported) if the provider supports no version of TLS.
+/// [`Unsupported`](leasehold::ErrorKind::Unsupported) if the provider supports no version of TLS.
 pub fn client_config(
     provider: Arc<CryptoProvider>,
     verifier: Arc<dyn ServerCertVerifier>,
@@ -42,7 +42,7 @@ impl Certificates {
     /// Decodes the client's certificate and its key, if they were given.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) if either is unusable, or if they don't match.
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if either is unusable, or if they don't match.
     pub fn decode_identity(&self, provider: &CryptoProvider) -> Result<Option<CertifiedKey>> {
         let Some((certificate, key)) = &self.identity else { return Ok(None) };
         let chain = certificate.certificates()?;
