@@ -241,7 +241,7 @@ pub(crate) fn duration(time: Duration) -> String {
     } else {
         Duration::from_secs(time.as_secs())
     };
-    humantime::format_duration(whole).to_string().replace(' ', "")
+    leasehold_duration::format(whole).replace(' ', "")
 }
 
 fn millis(time: Duration) -> u64 {

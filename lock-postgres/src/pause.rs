@@ -114,7 +114,7 @@ impl Pause {
 
 /// Formats a duration as a setting is written, such as `30s` or `4m30s`.
 pub(crate) fn format_duration(duration: Duration) -> String {
-    humantime::format_duration(duration).to_string().replace(' ', "")
+    leasehold_duration::format(duration).replace(' ', "")
 }
 
 /// As [`format_duration`], rounded down.

@@ -59,7 +59,7 @@ impl<'a> Given<'a> {
             None => None,
             Some(literal) => {
                 let text = literal.value();
-                let parsed = humantime::parse_duration(text.trim());
+                let parsed = leasehold_duration::parse(text.trim());
                 let unreadable = |why| refuse(format!("must be readable ({why}), value=`{text}`"));
                 Some(parsed.map_err(unreadable)?)
             }

@@ -30,9 +30,9 @@ use crate::{Error, Result, runtime::Entropy};
     serde(try_from = "Written")
 )]
 pub struct Backoff {
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "crate::time::as_text"))]
     first: Duration,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "crate::time::as_text"))]
     cap: Duration,
     multiplier: f64,
     jitter: f64,

@@ -15,11 +15,11 @@ pub type Connecting<'a> = BoxFuture<'a, ()>;
 #[non_exhaustive]
 pub struct HealthReport {
     /// The round-trip time of the check.
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "crate::time::as_text"))]
     pub round_trip: Duration,
     /// An upper bound on how much longer the server will withhold new locks after a restart or
     /// failover. This is usually zero. Some locks may be [granted](Self::granted_ttl) already.
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "crate::time::as_text"))]
     pub quarantine: Duration,
     /// A few of the processes for which the quarantine waits, because they may hold lost leases. A
     /// process avoids that wait if it releases its locks and exits normally.
@@ -28,7 +28,7 @@ pub struct HealthReport {
     /// PostgreSQL after its `failover_wait`.
     #[cfg_attr(
         feature = "serde",
-        serde(with = "humantime_serde", skip_serializing_if = "Duration::is_zero")
+        serde(with = "crate::time::as_text", skip_serializing_if = "Duration::is_zero")
     )]
     pub granted_ttl: Duration,
     /// The cause of the quarantine and its remedy, if the backend knows them.

@@ -1,6 +1,8 @@
 //! Time as a dependency: instants, the clock they come from, and the clock that tests advance by
 //! hand.
 
+#[cfg(feature = "serde")]
+pub(crate) mod as_text;
 mod clock;
 mod drift;
 mod timestamp;

@@ -19,14 +19,6 @@ use crate::Error;
 /// # Ok::<(), leasehold::Error>(())
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize, serde::Deserialize),
-    serde(
-        try_from = "humantime_serde::Serde<Duration>",
-        into = "humantime_serde::Serde<Duration>"
-    )
-)]
 pub struct Ttl(Duration);
 
 impl Ttl {
@@ -84,18 +76,17 @@ impl TryFrom<Duration> for Ttl {
 }
 
 #[cfg(feature = "serde")]
-impl TryFrom<humantime_serde::Serde<Duration>> for Ttl {
-    type Error = Error;
-
-    fn try_from(ttl: humantime_serde::Serde<Duration>) -> Result<Self, Error> {
-        Self::new(ttl.into_inner())
+impl serde::Serialize for Ttl {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        crate::time::as_text::serialize(&self.0, serializer)
     }
 }
 
 #[cfg(feature = "serde")]
-impl From<Ttl> for humantime_serde::Serde<Duration> {
-    fn from(ttl: Ttl) -> Self {
-        Self::from(ttl.0)
+impl<'de> serde::Deserialize<'de> for Ttl {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let ttl = crate::time::as_text::deserialize(deserializer)?;
+        Self::new(ttl).map_err(serde::de::Error::custom)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{error::Error, ops::RangeInclusive, str::FromStr, time::Duration};
 
-use humantime::parse_duration;
+use leasehold_duration::parse as parse_duration;
 
 use crate::share::Share;
 

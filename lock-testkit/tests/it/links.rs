@@ -37,6 +37,7 @@ fn every_relative_link_resolves() {
 fn crate_readmes_have_no_relative_file_links() {
     let packages = [
         "lock-api",
+        "lock-api/duration",
         "lock-api/macros",
         "lock-api/net",
         "lock-memory",

@@ -1,8 +1,9 @@
 //! The labels of the leases that a job leaves on the server. `docs/internals/protocol.md` describes
 //! their formats, which other releases read too. All instants are durations since the Unix epoch.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
+use super::date::{END_OF_DATES, format_utc};
 use crate::{Holder, backend::AcquireRequest};
 
 /// The label of a job's mark begins with this.
@@ -11,9 +12,6 @@ pub const MARK_LABEL: &str = "job-mark";
 pub(super) const CHECK_LABEL: &str = "job-check";
 /// The label of an entry in a job's [record](super::record) begins with this.
 pub(super) const RECORD_LABEL: &str = "job-record";
-
-/// The beginning of the year 10000, which can't be shown as a date.
-const END_OF_DATES: Duration = Duration::from_secs(253_402_300_800);
 
 /// How far a period has come, in ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,8 +64,7 @@ impl Entry {
     }
 
     fn describe(&self) -> String {
-        let start = humantime::format_rfc3339_seconds(UNIX_EPOCH + self.start);
-        format!("run of {start} {}", self.event.name())
+        format!("run of {} {}", format_utc(self.start), self.event.name())
     }
 }
 
