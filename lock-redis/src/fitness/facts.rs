@@ -13,7 +13,8 @@ pub(crate) struct Facts {
     pub(crate) unsupported: Option<String>,
     pub(crate) sentinel: bool,
     pub(crate) cluster: bool,
-    pub(crate) is_valkey_9: bool,
+    /// Whether an atomic slot migration can apply the writes of database 0 to another one.
+    pub(crate) migration_mixes_databases: bool,
     /// The number of the database that has the locks, and of all databases that have keys.
     pub(crate) database: i64,
     pub(crate) used_databases: Vec<i64>,
@@ -100,7 +101,10 @@ impl Facts {
             unsupported: info::check_server(info).err().map(|error| error.to_string()),
             sentinel: info::mode(info) == Some("sentinel"),
             cluster: info::mode(info) == Some("cluster"),
-            is_valkey_9: matches!(field("valkey_version").and_then(version), Some([9, ..])),
+            migration_mixes_databases: matches!(
+                field("valkey_version").and_then(version),
+                Some([9, 0, ..7] | [9, 1, ..3])
+            ),
             used_databases: info.lines().filter_map(database_number).collect(),
             replica,
             maxmemory: field("maxmemory").and_then(|bytes| bytes.parse().ok()),
