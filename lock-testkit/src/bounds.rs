@@ -18,7 +18,7 @@ pub(crate) fn at_most<T: PartialOrd + fmt::Debug + Copy>(
 }
 
 /// Panics with the error, for a method that has no other way to refuse its input.
-#[cfg(feature = "suite")]
+#[cfg(any(feature = "harness", feature = "suite"))]
 #[track_caller]
 pub(crate) fn require<T>(checked: Result<T>) -> T {
     match checked {

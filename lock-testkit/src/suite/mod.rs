@@ -33,7 +33,6 @@ mod auto_advance;
 mod case;
 mod cases;
 mod conformance;
-pub(crate) mod execute;
 mod fenced;
 mod fixture;
 pub(crate) mod generate;
@@ -45,7 +44,6 @@ mod spec;
 mod trial;
 
 pub use case::Case;
-pub use execute::Stuck;
 pub use fenced::check_fenced_store;
 pub use fixture::{Erased, Fixture, InArc, InBox, Running, TestTime};
 pub use generate::{
@@ -55,4 +53,7 @@ pub use generate::{
 pub(crate) use run::check_sequences;
 pub use run::{Report, Suite, check_without, run_case};
 
-pub use crate::history::checker::invariants::{Bounds, Broken, Guarantee};
+pub use crate::{
+    execute::Stuck,
+    history::checker::invariants::{Bounds, Broken, Guarantee},
+};

@@ -38,7 +38,7 @@ use super::{
     },
     simulation::{choices::Chooser, settings::Settings},
 };
-use crate::{call::Request, suite::execute::Incoming};
+use crate::{call::Request, execute::Incoming};
 
 /// What the driver, the nodes and the network share. The state is never locked while user code
 /// runs.

@@ -12,10 +12,8 @@ use leasehold::{
     timeout_at,
 };
 
-use super::{
-    network::mix,
-    program::{Action, LeaseRef, LeaseSpec, Program, Sharing, Step},
-};
+use super::program::{Action, LeaseRef, LeaseSpec, Program, Sharing, Step};
+use crate::split_mix::mix;
 
 /// The lock keys that a program's letters stand for.
 #[derive(Clone, Debug)]

@@ -20,17 +20,16 @@ mod server;
 mod sessions;
 mod strategy;
 mod text;
-mod verdict;
 mod virtual_time;
 
 pub use network::Network;
-pub(crate) use network::{mix, split_mix};
 pub use program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step};
 pub use real_time::in_real_time;
 pub use reduce::reduce;
 pub use server::{Counterexample, ServerCheck, check_linearizable};
 pub use strategy::{Profile, generate, programs};
 pub use text::ParseProgramError;
-pub use verdict::{CheckedRun, Criteria, Finding};
 pub(crate) use virtual_time::MAX_POLL_INTERVAL;
 pub use virtual_time::{on_virtual_time, on_virtual_time_within, virtual_criteria};
+
+pub use crate::history::criteria::{CheckedRun, Criteria, Finding};

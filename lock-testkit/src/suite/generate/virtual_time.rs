@@ -6,15 +6,15 @@ use futures::future::BoxFuture;
 use leasehold::{Capabilities, Capability, LockBackend, Runtime, VirtualClock};
 
 use super::{
+    CheckedRun, Criteria, Finding,
     interpreter::{Ids, Interpreter, Keys},
     network::Network,
     program::{Link, Program},
-    verdict::{CheckedRun, Criteria, Finding},
 };
 use crate::{
     bounds::require,
+    execute::{Stuck, run_until_done},
     history::{History, Limits, QueueProbe, Recorder, Recording, checker::invariants::Bounds},
-    suite::execute::{Stuck, run_until_done},
 };
 
 /// An upper bound on the backoff of a backend that waits by polling.

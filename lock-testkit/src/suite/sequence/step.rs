@@ -2,7 +2,7 @@
 //!
 //! A step picks its lease only when it is played, so shrinking can remove any step.
 
-use crate::suite::generate::{mix, split_mix};
+use crate::split_mix::{mix, split_mix};
 
 /// The number of keys that a sequence uses.
 pub(super) const KEY_COUNT: usize = 3;

@@ -11,6 +11,7 @@ use leasehold::Clock as _;
 
 use super::{Driver, Handler};
 use crate::{
+    execute::panic_words,
     harness::sim::{
         network::message::Reply,
         outcome::{
@@ -19,7 +20,6 @@ use crate::{
         },
         world::{ActiveFault, DelayedAccess, Envelope, Event, SERVER},
     },
-    suite::execute::panic_words,
 };
 
 impl Driver<'_> {

@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 
 use super::Driver;
 use crate::{
+    execute::panic_words,
     harness::sim::{
         machine::{Machine, Turn, thread::thread_of},
         outcome::{Finding, trace::Step},
@@ -18,7 +19,6 @@ use crate::{
         server::warm_up,
         world::Event,
     },
-    suite::execute::panic_words,
 };
 
 impl Driver<'_> {

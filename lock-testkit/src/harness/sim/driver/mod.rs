@@ -22,7 +22,7 @@ use super::{
     simulation::jobs::Jobs,
     world::{Command, Event, SERVER, UnsentAccess, World},
 };
-use crate::suite::execute::{Executor, Polled, TaskId, panic_words};
+use crate::execute::{Executor, Polled, TaskId, panic_words};
 
 /// Starts the code of a client, at the beginning or after a crash.
 pub(super) type Body<'a> = dyn Fn(Node) -> BoxFuture<'static, ()> + Send + Sync + 'a;

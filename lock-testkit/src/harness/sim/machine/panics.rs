@@ -3,7 +3,7 @@
 
 use std::{cell::RefCell, panic, sync::Once};
 
-use crate::suite::execute::panic_words;
+use crate::execute::panic_words;
 
 thread_local! {
     /// The messages of this thread's panics, while it is watched.

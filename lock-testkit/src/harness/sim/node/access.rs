@@ -14,6 +14,7 @@ use futures::channel::oneshot;
 
 use super::progress::Progress;
 use crate::{
+    execute::panic_words,
     harness::sim::{
         Finding, Node,
         faults::{
@@ -27,7 +28,6 @@ use crate::{
         plan::{Action, Change, Leg, Point},
         world::{DelayedAccess, Event, UnsentAccess},
     },
-    suite::execute::panic_words,
 };
 
 /// How faults change the request or the reply of an access.

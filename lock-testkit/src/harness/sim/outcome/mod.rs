@@ -11,8 +11,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use super::{Choices, Coverage, Fault, FaultPlan, Trace, Wait};
 use crate::{
     bom::strip_bom,
-    history::{History, Options},
-    suite::generate,
+    history::{History, Options, criteria},
 };
 
 /// The result of a simulation: what happened, and which checks failed.
@@ -168,7 +167,7 @@ pub struct FaultNote {
 #[non_exhaustive]
 pub enum Finding {
     /// The server's responses violate the specification.
-    Backend(generate::Finding),
+    Backend(criteria::Finding),
     /// G3: a client considered a lease valid after the server had ended it.
     NotHeld {
         /// The number of the client, from 1.

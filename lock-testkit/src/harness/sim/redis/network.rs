@@ -7,7 +7,7 @@ use std::{
 
 use leasehold::Timestamp;
 
-use crate::suite::generate::mix;
+use crate::split_mix::mix;
 
 /// Where all servers and Sentinels listen.
 pub(super) const PORT: u16 = 6379;

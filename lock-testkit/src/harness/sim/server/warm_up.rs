@@ -17,12 +17,12 @@ use leasehold::{
 };
 
 use crate::{
+    execute::Incoming,
     harness::sim::{
         Attempt, Sim, Span, Storm,
         machine::{Machine, clock::LocalClock, thread::Thread},
         world::{Command, Spawner, World},
     },
-    suite::execute::Incoming,
 };
 
 /// The number of the warm-up client, which is above that of any regular client.

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 
 use leasehold::__internal::Excerpt;
 
-use crate::{bounds::at_most, suite::generate::split_mix};
+use crate::{bounds::at_most, split_mix::split_mix};
 
 /// The random decisions of a run, such as task order and latencies, as a sequence of numbers.
 ///

@@ -21,8 +21,11 @@ use crate::{
         server::Server,
         world::{Spawner, World},
     },
-    history::{Limits, Options, Recorder, Recording, Slack},
-    suite::generate::{self, Criteria, mix},
+    history::{
+        Limits, Options, Recorder, Recording, Slack,
+        criteria::{self, Criteria},
+    },
+    split_mix::mix,
 };
 
 impl Sim {
@@ -150,7 +153,7 @@ impl Sim {
 
         let mut undecided = None;
         match result.finding {
-            Some(generate::Finding::Undecided(reached)) => undecided = Some(reached.to_string()),
+            Some(criteria::Finding::Undecided(reached)) => undecided = Some(reached.to_string()),
             Some(finding) => findings.insert(0, Finding::Backend(finding)),
             None => {}
         }

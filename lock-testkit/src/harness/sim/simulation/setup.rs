@@ -11,6 +11,7 @@ use leasehold::{__internal::Excerpt, Runtime, Timestamp, VirtualClock};
 use super::{Sim, choices::Chooser};
 use crate::{
     bounds::{at_most, require},
+    execute::Executor,
     harness::sim::{
         faults::triggers::Triggers,
         leases::{
@@ -24,7 +25,7 @@ use crate::{
         world::{ClientHost, Event, EventQueue, SERVER, ServerHost, Spawner, State, World},
     },
     history::Recording,
-    suite::{execute::Executor, generate::mix},
+    split_mix::mix,
 };
 
 /// Everything that the driver needs to start a run.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::{
     escape::escape_controls,
+    execute::Stuck,
     history::{
         History, Impasse, LimitReached, Operation, Options, Replay, Report, Verdict,
         checker::{
@@ -11,7 +12,6 @@ use crate::{
             lock,
         },
     },
-    suite::execute::Stuck,
 };
 
 /// The history of one run of a program, and the result of checking it.
