@@ -6,6 +6,7 @@ use leasehold::Loss;
 
 use super::{
     facts::{CATCH_UP_TIME, COPY_TIME, Facts, QUARANTINE_MARGIN},
+    manifests::is_listed,
     observations::{Heartbeat, Outage, OutageKind, Renewal},
 };
 use crate::{
@@ -170,7 +171,7 @@ pub(super) fn is_lost_without_cause(facts: &Facts<'_>, index: usize) -> Option<T
     (is_alive && facts.must_survive(index, at) && !facts.may_be_displaced(index, at)).then_some(at)
 }
 
-/// A witness must reclaim a lease however late it reconnects, as long as the key is free.
+/// A witness must reclaim a listed lease however late it reconnects, as long as the key is free.
 pub(super) fn is_not_reclaimed(facts: &Facts<'_>, index: usize) -> Option<Time> {
     let applies = facts.deployment.setup == Setup::One
         && facts.deployment.theme != Theme::Fleet
@@ -203,6 +204,7 @@ pub(super) fn is_not_reclaimed(facts: &Facts<'_>, index: usize) -> Option<Time> 
             && !is_taken
             && !facts.may_be_revoked(index, at)
             && facts.are_servers_stable(loss.back + Duration::from_nanos(1), at)
+            && is_listed(facts, index, published_by)
             && facts.is_published(index, loss, published_by)
             && has_witness_returned(facts, loss, at)
     })

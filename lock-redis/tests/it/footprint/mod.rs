@@ -5,6 +5,7 @@ mod idle;
 mod memory;
 mod short_holds;
 mod tokens;
+mod traffic;
 
 use std::time::Duration;
 

@@ -36,7 +36,7 @@ async fn missing_pieces_are_read_without_a_heartbeat() {
 
     let mut monitor = server.client();
     monitor.call(&["SUBSCRIBE", FIRST_CHANNEL]).unwrap();
-    expect_granted(&listener, &lease("k", 30)).await;
+    expect_granted(&listener, &lease("k", 61)).await;
     let message = monitor.read().unwrap().list().remove(2).text();
     let [change, _name, head] = message.lines().take(3).collect::<Vec<_>>()[..] else {
         panic!("{message}");

@@ -11,6 +11,7 @@ mod partitions;
 mod planned;
 mod routine;
 mod servers;
+mod short_partitions;
 mod sidecar;
 mod silence;
 #[cfg(feature = "__tls")]

@@ -48,12 +48,16 @@ impl Servers {
     }
 
     pub(super) fn config(&self) -> RedisConfig {
-        defaults(match self {
+        defaults(self.url())
+    }
+
+    pub(super) fn url(&self) -> String {
+        match self {
             Self::Single(server) => server.url(),
             Self::Cluster(cluster) => cluster.nodes[1].url(),
             Self::Sentinels(_, sentinels) => sentinels.url(),
             Self::Address(_, address) => address.url(),
-        })
+        }
     }
 
     /// Returns keys on the primary that will fail.

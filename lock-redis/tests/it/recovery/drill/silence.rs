@@ -86,7 +86,7 @@ async fn a_holder_leaves_a_paused_primary_when_its_address_moves() {
     let address = Relay::to(&old);
     let locker = connect_locker(address.url()).await;
     let guard = locker.lock("k").ttl(SECOND * 10).keep_alive().await.unwrap();
-    // Let the holder's manifest reach the replica.
+    // Let the holder's entry reach the replica.
     runtime().sleep(SECOND * 7).await;
 
     old.command(&["CLIENT", "PAUSE", "60000", "WRITE"]);

@@ -17,7 +17,7 @@ fn assert_outwaits(guard: &Guard, rival: &Locker, limit: Duration) {
     assert!(next.token() > guard.token());
 }
 
-/// Takes a lease while the holder is already registered, so that it is not published at once.
+/// Takes a lease while the holder is already registered, so that no heartbeat follows it.
 fn take_unlisted(paused: &Process, holder: &Locker, [first, key]: &[String; 2]) -> [Guard; 2] {
     [first, key].map(|key| paused.run(holder.lock(key).ttl(TTL).acquire()).unwrap())
 }

@@ -311,7 +311,7 @@ async fn assert_follows_sentinel(knocks: Knocks, fault: Fault, limit: Duration) 
         .client_certificate(identity.certificate.clone(), identity.key.clone())
         .address_map(through_proxy);
     let (holder, guard) = hold(config, "k").await;
-    // A holder that is out of contact keeps a lease only if its manifest has been replicated.
+    // A holder that is out of contact keeps a lease only if its entry has been replicated.
     runtime().sleep(SECOND * 3).await;
     deployment.inject(fault, &holder).await;
     runtime().sleep(TIMEOUT).await;

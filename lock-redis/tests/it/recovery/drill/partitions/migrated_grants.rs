@@ -61,7 +61,7 @@ fn grant_confirmed_after_migration_follows_its_slot() {
     cluster.nodes[SOURCE].server.command(&["CLIENT", "KILL", "TYPE", "replica"]);
     block_on(sleep(&near, CONFIRMATION_EXPIRY));
 
-    let request = lease("k", 60);
+    let request = lease("k", 61);
     let mut trying = near.try_acquire(&request);
     until("the server has made the grant, and the call is still pending", || {
         assert!((&mut trying).now_or_never().is_none());

@@ -1,11 +1,5 @@
 //! Compares the last release with the current code under the same faults.
 
-use std::{
-    io::{BufRead as _, BufReader},
-    process::{Command, Stdio},
-    thread,
-};
-
 use super::*;
 
 /// A fault's name, the lease's TTL in seconds, and the function that injects the fault.
@@ -34,13 +28,14 @@ fn stall(server: &RedisServer, seconds: u32) {
     server.resume();
 }
 
-/// Injects a fault while the program in the environment variable `variable` holds one lease.
-fn measure_cost(variable: &str, (name, ttl, inject): Fault) -> Cost {
+/// Injects a fault while a process of this version holds one lease.
+fn measure_cost(version: Version, (name, ttl, inject): Fault) -> Cost {
     let server = RedisServer::start();
     // With a replica, every version gives up a new lease during a long stall.
     let _replica = (!name.contains("stall")).then(|| RedisServer::replica_of(&server));
     let relay = Relay::to(&server);
-    let mut holder = Command::new(std::env::var(variable).expect(variable))
+    let mut holder = version
+        .program()
         .args([relay.url(), ttl.to_string()])
         .stdout(Stdio::piped())
         .spawn()
@@ -59,8 +54,7 @@ fn measure_cost(variable: &str, (name, ttl, inject): Fault) -> Cost {
 #[ignore = "in `./test versions`: it needs the last release"]
 fn no_fault_costs_more_than_with_the_last_release() {
     let runs = FAULTS.map(|fault| {
-        let variables = ["LEASEHOLD_SIDE_RELEASED", "LEASEHOLD_SIDE_TODAY"];
-        (fault.0, variables.map(|side| thread::spawn(move || measure_cost(side, fault))))
+        (fault.0, Version::BOTH.map(|version| thread::spawn(move || measure_cost(version, fault))))
     });
     let costs = runs.map(|(name, sides)| (name, sides.map(|side| side.join().unwrap())));
 
