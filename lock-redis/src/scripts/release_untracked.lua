@@ -29,5 +29,9 @@ local is_released = has_holder or reply[1] == {{RELEASE_ALREADY_DONE}}
 if is_released and has_tombstone(record, 'revoked ' .. id) then
   local banned_until = redis.call('ZSCORE', record.key .. ':t', 'revoked ' .. id)
   reply[3] = math.max(banned_until - BAN_MARGIN - now_us, 0)
+elseif reply[1] == {{RELEASE_UNKNOWN_ID}} and #ARGV[2] > {{EPOCH_ID_LEN}} + 1 then
+  -- In a quarantine, the lease may not have been reclaimed yet.
+  add_tombstones(record, { id }, now_us + {{unlisted_limit}} + {{tombstone_ttl}})
+  save_record(record)
 end
 return reply

@@ -27,5 +27,8 @@ if ban_ms > redis.call('PTTL', tombstone_key) then
   if has_holder or (not lease and reply[1] == {{RELEASE_ALREADY_DONE}}) then
     reply[3] = math.max(ban_ms - ban_margin_ms, 0) * 1000
   end
+elseif #ARGV[2] > {{EPOCH_ID_LEN}} + 1 and reply[1] == {{RELEASE_LOST}} then
+  -- In a quarantine, the lease may not have been reclaimed yet.
+  redis.call('PEXPIRE', tombstone_key, to_ms({{unlisted_limit}} + {{tombstone_ttl}}))
 end
 return reply
