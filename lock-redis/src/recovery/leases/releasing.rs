@@ -146,8 +146,8 @@ impl Lease {
         };
 
         // The record of a published lease must remember its release, or other processes could
-        // reclaim it.
-        self.may_delete &= !self.coverage.sent && now < self.until;
+        // reclaim it. A retry that finds no record can report success only until the expiry.
+        self.may_delete &= !self.coverage.sent && now + self.ttl / 2 < self.until;
     }
 
     /// Whether the lease would still be live without its release, both at the local time `now` and

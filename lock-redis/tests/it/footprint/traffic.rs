@@ -28,7 +28,8 @@ async fn lock_every(locker: &Locker, interval: Duration, count: u32) {
     clock.sleep_until(start + interval * count).await;
 }
 
-async fn commands_per_lock(locks_per_period: u32) -> u64 {
+/// Counts the commands of one process in a period.
+async fn count_commands(locks_per_period: u32) -> u64 {
     let server = RedisServer::start();
     let locker = Locker::new(RedisBackend::connect(server.url()).await.unwrap());
     let interval = PERIOD / locks_per_period;
@@ -37,13 +38,20 @@ async fn commands_per_lock(locks_per_period: u32) -> u64 {
     lock_every(&locker, interval, locks_per_period / 6).await;
     let before = commands(&server);
     lock_every(&locker, interval, locks_per_period).await;
-    (commands(&server) - before).div_ceil(locks_per_period.into())
+    commands(&server) - before
+}
+
+/// The mean over this many processes, each with a server of its own.
+async fn commands_per_lock((locks_per_period, processes): (u32, u32)) -> u64 {
+    let counts = join_all((0..processes).map(|_| count_commands(locks_per_period))).await;
+    counts.iter().sum::<u64>().div_ceil((locks_per_period * processes).into())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lock_of_half_a_second_costs_no_heartbeat_of_its_own() {
-    let [busy, steady, occasional] = join_all([600, 120, 6].map(commands_per_lock)).await[..]
-    else {
+    // A lock costs more if a periodic heartbeat falls into it, so rare locks need a larger sample.
+    let loads = [(600, 1), (120, 1), (6, 12)];
+    let [busy, steady, occasional] = join_all(loads.map(commands_per_lock)).await[..] else {
         unreachable!()
     };
 
