@@ -3,6 +3,27 @@
 //!
 //! Such a *probe* costs the server a handshake. Where a stalled server would have to make all those
 //! handshakes afterwards, the probe begins with a *knock*, which costs next to nothing.
+//!
+//! What they show is kept as the connection's [`Diagnosis`]:
+//!
+//! ```text
+//! None ── knock sent ──> ServerIsSilent ── knock gets a response ──> KnockAcknowledged
+//!
+//! any ── a probe finds the command still waiting in the server ──> WaitsForServer
+//! any ── a probe gets the response that this connection lacks ───> Dead, which is final
+//! any ── a response arrives, or none is late any more ───────────> None
+//! ```
+//!
+//! A knock during `WaitsForServer` also leads to `ServerIsSilent`. The three states between `None`
+//! and `Dead` blame the server, so the connection may be kept beyond its silence timeout.
+//!
+//! Four times are measured:
+//!
+//! - *Silence*: for how long this connection has had no response.
+//! - *Latency*: what its responses have recently taken. A much longer silence starts a probe.
+//! - *Round trip*: the lowest latency so far, which stands for the server's distance.
+//! - *Reaction*: how long the server took to react to a knock. If its distance does not explain
+//!   that, the server is busy, and is spared the handshake.
 
 use std::{future::pending, time::Duration};
 
@@ -97,8 +118,8 @@ impl FailureDetector {
     where
         P: Future<Output = bool> + Send,
     {
-        let responses = self.state().responses;
-        let is_silent = || self.state().responses == responses;
+        let responses_before = self.state().responses;
+        let is_silent = || self.state().responses == responses_before;
         let mut probes = FuturesUnordered::new();
         let mut next_dial = clock.now();
 
@@ -109,6 +130,7 @@ impl FailureDetector {
                     probes.clear();
                 }
                 next_dial = now + DIAL_INTERVAL;
+                // A probe that can't tell never completes, so any completed probe is a proof.
                 probes.push(async move {
                     if !probe().await {
                         pending::<()>().await;
@@ -127,6 +149,7 @@ impl FailureDetector {
                 return is_silent();
             }
 
+            // Stop if a response has arrived, or if no pending wait asks for a probe any more.
             if !is_silent() || timeout(clock, self.step, self.suspects.raised()).await.is_none() {
                 return false;
             }
@@ -142,7 +165,7 @@ impl FailureDetector {
         knock: impl Future<Output = Duration> + Send,
     ) -> bool {
         let began = clock.now();
-        let responses = {
+        let responses_before = {
             let mut state = self.state.lock();
             if !matches!(state.diagnosis, Diagnosis::KnockAcknowledged { .. }) {
                 state.diagnosis.change_to(Diagnosis::ServerIsSilent);
@@ -160,7 +183,7 @@ impl FailureDetector {
 
         let mut state = self.state.lock();
         state.latency = state.latency.min(reaction);
-        let is_silent = state.responses == responses;
+        let is_silent = state.responses == responses_before;
         if is_silent && state.diagnosis == Diagnosis::ServerIsSilent {
             state.diagnosis = Diagnosis::KnockAcknowledged { until };
         }
