@@ -1,4 +1,8 @@
 //! A single acquire call. It runs in its caller's future, which holds no mutex while it waits.
+//!
+//! `try_acquire` and the waiters in `queue` both use [`Core::acquire`], which retries on a new
+//! connection if the old one ends. Each attempt is one call of `acquire_on`, which sends the
+//! request and lets recovery decide whether the caller may rely on the response.
 
 use std::{pin::pin, sync::Arc};
 
@@ -12,20 +16,10 @@ use super::core::Core;
 use crate::{
     args::{AcquireArgs, Ticket},
     connection::Epoch,
-    node::{AcquireResult, Acquiring, Link, Priority, Response, RetryPolicy},
+    node::{AcquireResponse, Acquiring, Link, Priority, Response, RetryPolicy},
     recovery::{Intent, Outcome, Verdict},
     reply::AcquireReply,
 };
-
-/// The response to an acquire.
-pub(crate) struct AcquireResponse {
-    /// A local instant before the call was sent. If the call was granted a lease, this is when the
-    /// lease began.
-    pub(crate) sent: Timestamp,
-    /// The server's epoch when the call was sent.
-    pub(crate) epoch: Arc<Epoch>,
-    pub(crate) acquired: AcquireReply,
-}
 
 impl Core {
     pub(crate) async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
@@ -34,7 +28,7 @@ impl Core {
         let call = self.acquire(&args, no_ticket, Priority::Holder, RetryPolicy::UntilTimeout);
         let response = call.await?.value;
 
-        match response.acquired {
+        match response.reply {
             AcquireReply::Granted { token, ttl, .. } => {
                 let grant = Grant { token, ttl, since: response.sent };
                 reject_expired(request, &grant, Timestamp::ORIGIN, &self.runtime)
@@ -68,25 +62,24 @@ impl Core {
         }
 
         self.process.record_request();
-        let call = self.nodes.call(request.key(), args.record(), retry_policy, |link| async move {
+        let attempt = |link: Link| async move {
             let in_flight = self.sent_ids.sending(args);
             let result =
                 self.acquire_on(&link, args, ticket, priority, retry_policy.deadline()).await;
             self.rejection_log
-                .record_response(request.key(), result.as_ref().map(|value| &value.acquired));
+                .record_response(request.key(), result.as_ref().map(|response| &response.reply));
 
             // Unless the effect is unknown, this attempt can't reach the server later.
             if !result.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
                 in_flight.on_response();
             }
             result
-        });
-
-        let response = call.await?;
+        };
+        let response = self.nodes.call(request.key(), args.record(), retry_policy, attempt).await?;
 
         // An earlier attempt may have been granted, which the server can't confirm during a
         // quarantine.
-        if response.retried && is_closed(&response.value.acquired) {
+        if response.retried && is_closed(&response.value.reply) {
             let message = "the server restarted or was flushed before the answer came";
             return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
         }
@@ -102,15 +95,14 @@ impl Core {
         priority: Priority,
         deadline: Option<Timestamp>,
     ) -> Result<AcquireResponse> {
-        let call = link.perform(Intent::Acquire, |epoch| async move {
+        let send = |epoch: Arc<Epoch>| async move {
             let now = self.runtime.now();
 
             // This scope lets the request and the response share memory in the future.
-            let AcquireResult { sent, reply } = {
+            let response = {
                 let request = pin!(async {
                     let quarantine = link.quarantine_or_check(&epoch, now);
                     let args = Arc::clone(args);
-                    let epoch = Arc::clone(&epoch);
                     let acquiring =
                         Acquiring { args, ticket: ticket.cloned(), deadline, epoch, quarantine };
                     link.queue().acquire(acquiring, priority).await
@@ -118,32 +110,37 @@ impl Core {
                 link.run_if_fit(now, request).await?
             };
 
-            let outcome = match reply {
-                AcquireReply::Granted { now, token, ttl } => {
-                    self.rejection_log.check_token(token, now);
-                    Outcome::Granted(args.request.id(), Grant { token, ttl, since: sent })
-                }
-                AcquireReply::Waiting { .. } => {
-                    let ttl = args.request.ttl();
-                    let is_slow = link.commands().is_slow();
-                    Outcome::Queued { sent, ttl, is_slow }
-                }
-                AcquireReply::Held { .. } if is_closed(&reply) => Outcome::Closed,
-                AcquireReply::Held { .. } => Outcome::Other,
-            };
-            Ok((AcquireResponse { sent, epoch, acquired: reply }, outcome))
-        });
-
-        let (mut response, verdict) = call.await?;
+            if let AcquireReply::Granted { now, token, .. } = response.reply {
+                self.rejection_log.check_token(token, now);
+            }
+            let outcome = outcome(&response, &args.request, link);
+            Ok((response, outcome))
+        };
+        let (mut response, verdict) = link.perform(Intent::Acquire, send).await?;
 
         // The end of the quarantine in the response may be outdated.
         if let Verdict::Closed(left, awaited) = verdict
-            && let AcquireReply::Held { held, .. } = &mut response.acquired
+            && let AcquireReply::Held { held, .. } = &mut response.reply
         {
             held.retry_after = Some(left);
             held.holders = awaited;
         }
         Ok(response)
+    }
+}
+
+/// What a response means for recovery.
+fn outcome(response: &AcquireResponse, request: &AcquireRequest, link: &Link) -> Outcome {
+    let sent = response.sent;
+    match response.reply {
+        AcquireReply::Granted { token, ttl, .. } => {
+            Outcome::Granted(request.id(), Grant { token, ttl, since: sent })
+        }
+        AcquireReply::Waiting { .. } => {
+            Outcome::Queued { sent, ttl: request.ttl(), is_slow: link.commands().is_slow() }
+        }
+        AcquireReply::Held { .. } if is_closed(&response.reply) => Outcome::Closed,
+        AcquireReply::Held { .. } => Outcome::Other,
     }
 }
 

@@ -1,5 +1,8 @@
 //! Receives notifications of freed keys, if the server publishes keyspace events. Without them,
 //! waiters only poll.
+//!
+//! Each waiter holds an [`Interest`] in the channel of its key. One task subscribes to exactly the
+//! channels that have waiters, and wakes a waiter when its key is deleted or expires.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -27,62 +30,62 @@ const DENIED_RETRY_DELAY: Duration = Duration::from_secs(60);
 const FREEING_EVENTS: [&[u8]; 4] = [b"del", b"expired", b"evicted", b"rename_from"];
 
 /// The channels of the keys that have waiters.
-type Watched = HashMap<String, WatchedKey>;
+type WaitersByChannel = HashMap<String, KeyWaiters>;
 
 /// The notification for a key, and the number of its waiters.
 #[derive(Clone, Default)]
-struct WatchedKey {
+struct KeyWaiters {
     freed: Arc<Notify>,
-    waiters: usize,
+    count: usize,
 }
 
 /// One subscription to keyspace notifications for all waiters. The first waiter starts it.
 #[derive(Clone)]
 pub(super) struct KeyspaceListener {
-    watched: Arc<watch::Sender<Watched>>,
+    waiters: Arc<watch::Sender<WaitersByChannel>>,
     database: i64,
 }
 
 /// A waiter's interest in a key, which ends when this is dropped.
-pub(super) struct Watch {
-    all: Arc<watch::Sender<Watched>>,
+pub(super) struct Interest {
+    waiters: Arc<watch::Sender<WaitersByChannel>>,
     channel: String,
     freed: Arc<Notify>,
 }
 
 impl KeyspaceListener {
     pub(super) fn new(database: i64) -> Self {
-        Self { watched: Arc::default(), database }
+        Self { waiters: Arc::default(), database }
     }
 
     /// Registers a waiter for this key. One that begins before the backend is connected may get no
     /// notification.
-    pub(super) fn watch(&self, key: &LockKey, redis: &RedisBackend) -> Watch {
+    pub(super) fn add_waiter(&self, key: &LockKey, redis: &RedisBackend) -> Interest {
         let channel = format!("__keyspace@{}__:{key}", self.database);
-        let all = Arc::clone(&self.watched);
+        let waiters = Arc::clone(&self.waiters);
         let mut freed = Arc::default();
-        all.send_if_modified(|watched| {
-            let entry = watched.entry(channel.clone()).or_default();
-            entry.waiters += 1;
+        waiters.send_if_modified(|by_channel| {
+            let entry = by_channel.entry(channel.clone()).or_default();
+            entry.count += 1;
             freed = Arc::clone(&entry.freed);
-            entry.waiters == 1
+            entry.count == 1
         });
 
-        let watched = self.watched.subscribe();
+        let receiver = self.waiters.subscribe();
         // The listening task has the only other receiver. If there is none, the task was not
         // started yet, or has ended with its executor.
-        if self.watched.receiver_count() == 1
+        if self.waiters.receiver_count() == 1
             && let Some(connected) = redis.startup.connected()
             && let Core { nodes, runtime, .. } = &*connected.core
             && let Some(server) = nodes.all().first().filter(|_| runtime.can_spawn())
         {
-            runtime.spawn(Box::pin(listen(watched, server.connector().clone(), runtime.clone())));
+            runtime.spawn(Box::pin(listen(receiver, server.connector().clone(), runtime.clone())));
         }
-        Watch { all, channel, freed }
+        Interest { waiters, channel, freed }
     }
 }
 
-impl Watch {
+impl Interest {
     /// Waits until the key is freed. Of several waiters in this process only one is notified, since
     /// only one can get the key.
     pub(super) async fn until_freed(&self) {
@@ -90,14 +93,14 @@ impl Watch {
     }
 }
 
-impl Drop for Watch {
+impl Drop for Interest {
     fn drop(&mut self) {
-        self.all.send_if_modified(|watched| {
-            let Some(entry) = watched.get_mut(&self.channel) else { return false };
-            entry.waiters -= 1;
-            let last = entry.waiters == 0;
+        self.waiters.send_if_modified(|by_channel| {
+            let Some(entry) = by_channel.get_mut(&self.channel) else { return false };
+            entry.count -= 1;
+            let last = entry.count == 0;
             if last {
-                watched.remove(&self.channel);
+                by_channel.remove(&self.channel);
             }
             last
         });
@@ -105,15 +108,19 @@ impl Drop for Watch {
 }
 
 /// Listens until the backend is gone.
-async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, runtime: Runtime) {
+async fn listen(
+    mut waiters: watch::Receiver<WaitersByChannel>,
+    connector: Connector,
+    runtime: Runtime,
+) {
     let mut is_reconnect = false;
     loop {
-        if watched.wait_for(|watched| !watched.is_empty()).await.is_err() {
+        if waiters.wait_for(|by_channel| !by_channel.is_empty()).await.is_err() {
             return;
         }
 
-        let channels = watched.borrow_and_update().keys().cloned().collect();
-        let listening = listen_once(&mut watched, &connector, channels, is_reconnect);
+        let channels = waiters.borrow_and_update().keys().cloned().collect();
+        let listening = listen_once(&mut waiters, &connector, channels, is_reconnect);
         let delay = match listening.boxed().await {
             Err(error) if error.kind() == ErrorKind::Denied => {
                 // A rejected password or certificate is `Denied` too, but is logged as an outage.
@@ -131,61 +138,62 @@ async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, run
 
 /// Listens on one connection, until it ends.
 async fn listen_once(
-    watched: &mut watch::Receiver<Watched>,
+    waiters: &mut watch::Receiver<WaitersByChannel>,
     connector: &Connector,
-    mut channels: BTreeSet<String>,
+    mut subscribed: BTreeSet<String>,
     is_reconnect: bool,
 ) -> Result<()> {
-    let first: Vec<_> = channels.iter().cloned().collect();
+    let first: Vec<_> = subscribed.iter().cloned().collect();
     let subscribing = connector.listen(&first, is_reconnect.then_some(&|_| {})).boxed();
-    let backend_dropped = until_closed(watched.clone()).boxed();
-    let Either::Left((subscribed, _)) = select(subscribing, backend_dropped).await else {
+    let backend_dropped = until_closed(waiters.clone()).boxed();
+    let Either::Left((listening, _)) = select(subscribing, backend_dropped).await else {
         return Ok(());
     };
-    let (connection, mut messages, _moved) = subscribed?;
+    let (connection, mut messages, _moved) = listening?;
 
     // Events before the subscription were missed, so the waiters retry now.
-    notify_waiters(watched, &first);
+    notify_waiters(waiters, &first);
 
     loop {
-        let message = match select(pin!(messages.recv()), pin!(watched.changed())).await {
+        let message = match select(pin!(messages.recv()), pin!(waiters.changed())).await {
             Either::Left((Some(message), _)) => Some(message),
             Either::Right((Ok(()), _)) => None,
             Either::Left((None, _)) | Either::Right((Err(_), _)) => return Ok(()),
         };
         if let Some(message) = message {
-            notify_waiters(watched, freed(&message).as_slice());
+            notify_waiters(waiters, freed_channel(&message).as_slice());
             continue;
         }
 
-        let now: BTreeSet<_> = watched.borrow_and_update().keys().cloned().collect();
-        let new: Vec<_> = now.difference(&channels).cloned().collect();
-        let old: Vec<_> = channels.difference(&now).cloned().collect();
-        if !new.is_empty() {
-            connection.commands.subscribe(&new).await.map_err(error::connecting)?;
-            notify_waiters(watched, &new);
+        // A key has got its first waiter, or lost its last.
+        let wanted: BTreeSet<_> = waiters.borrow_and_update().keys().cloned().collect();
+        let added: Vec<_> = wanted.difference(&subscribed).cloned().collect();
+        let removed: Vec<_> = subscribed.difference(&wanted).cloned().collect();
+        if !added.is_empty() {
+            connection.commands.subscribe(&added).await.map_err(error::connecting)?;
+            notify_waiters(waiters, &added);
         }
-        if !old.is_empty() {
-            connection.commands.unsubscribe(&old).await.map_err(error::connecting)?;
+        if !removed.is_empty() {
+            connection.commands.unsubscribe(&removed).await.map_err(error::connecting)?;
         }
-        channels = now;
+        subscribed = wanted;
     }
 }
 
-async fn until_closed(mut watched: watch::Receiver<Watched>) {
-    while watched.changed().await.is_ok() {}
+async fn until_closed(mut waiters: watch::Receiver<WaitersByChannel>) {
+    while waiters.changed().await.is_ok() {}
 }
 
 /// The channel of the key that was freed, if one was.
-fn freed(message: &Msg) -> Option<String> {
+fn freed_channel(message: &Msg) -> Option<String> {
     let frees = FREEING_EVENTS.contains(&message.get_payload_bytes());
     frees.then(|| message.get_channel_name().to_owned())
 }
 
-fn notify_waiters(watched: &watch::Receiver<Watched>, channels: &[String]) {
-    let watched = watched.borrow();
+fn notify_waiters(waiters: &watch::Receiver<WaitersByChannel>, channels: &[String]) {
+    let by_channel = waiters.borrow();
     channels
         .iter()
-        .filter_map(|channel| watched.get(channel))
+        .filter_map(|channel| by_channel.get(channel))
         .for_each(|entry| entry.freed.notify_one());
 }

@@ -18,7 +18,7 @@ use leasehold::{__internal::timeout, Effect, Error, ErrorKind, Result, Runtime};
 use redis::Value;
 
 pub(crate) use backlog::Priority;
-pub(crate) use operation::{AcquireResult, Acquiring, Released};
+pub(crate) use operation::{AcquireResponse, Acquiring, Released};
 
 use self::{
     backlog::Backlog,
@@ -26,7 +26,7 @@ use self::{
     operation::{Operation, Script},
     sender::Sender,
 };
-use super::{settings::Settings, state::ServerState};
+use super::{settings::ServerSettings, state::ServerState};
 use crate::{
     args::{ReleaseArgs, ReleaseKind},
     config::ScriptPath,
@@ -48,7 +48,7 @@ impl SendQueue {
     pub(super) fn start(
         connection: &Connection,
         server: &Arc<ServerState>,
-        settings: &Settings,
+        settings: &ServerSettings,
         script_path: ScriptPath,
         dialer: &Dialer,
     ) -> Self {
@@ -73,7 +73,7 @@ impl SendQueue {
         &self,
         acquiring: Acquiring,
         class: Priority,
-    ) -> impl Future<Output = Result<AcquireResult>> {
+    ) -> impl Future<Output = Result<AcquireResponse>> {
         let grouped = acquiring.fits_group();
         self.add(class, grouped, |caller| Operation::Acquire(acquiring, caller))
     }

@@ -1,7 +1,11 @@
 //! Reclaims the leases of the absent processes that the server has assigned to this one, so that
 //! the quarantine need not outlast the long ones. If that fails, the server keeps waiting.
+//!
+//! An attempt reads their manifests, and then alternates between a slice of leases and a heartbeat
+//! that reports the progress. `Session::reclaim_for_absent` sends these steps, and
+//! `manifest/absent.rs` keeps the leases that remain.
 
-use std::{mem, sync::Arc};
+use std::mem;
 
 use leasehold::{Error, Result};
 use redis::Value;
@@ -15,6 +19,7 @@ use super::{
 };
 use crate::recovery::{
     leases::{Claim, Claimed},
+    manifest::AttemptGuard,
     server::{Server, decode_holder},
 };
 
@@ -28,7 +33,7 @@ const FAILURES_BEFORE_WARNING: u32 = 3;
 /// `None` when it has ended.
 pub(crate) struct AbsentReclaim {
     /// Keeps other rounds from starting an attempt until it is dropped.
-    _exclusion: Arc<()>,
+    _guard: AttemptGuard,
     /// The claims of the current slice that the server could not store.
     rejected: Vec<Claim>,
     /// Why some leases were not reclaimed.
@@ -46,7 +51,7 @@ pub(crate) enum AbsentReclaimStep {
 impl AbsentReclaim {
     /// Begins an attempt. `None` if another round has one in progress.
     pub(crate) fn begin(cx: &mut Context<'_>) -> Option<Self> {
-        Some(Self { _exclusion: cx.server.absent.begin()?, rejected: Vec::new(), failure: None })
+        Some(Self { _guard: cx.server.absent.begin()?, rejected: Vec::new(), failure: None })
     }
 
     /// Reads the manifests that are still unread, or else takes the next slice of leases.
