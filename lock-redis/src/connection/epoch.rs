@@ -18,24 +18,30 @@ pub(crate) struct Epoch {
     head: String,
     /// The latest possible end of the quarantine, in µs of the server's clock. Zero once the epoch
     /// is open.
-    closed: AtomicU64,
+    closed_until: AtomicU64,
     /// Whether this process has left the epoch, so that its connections must be replaced.
     has_ended: AtomicBool,
     /// The Redis key that stores the epoch's state.
-    name: Mutex<String>,
+    state_key: Mutex<String>,
 }
 
 impl Epoch {
     /// Creates an epoch, which counts as closed until a heartbeat reports that it is open.
     pub(crate) fn new(number: u64, id: &str) -> Self {
         let head = format!("{MAGIC} {NO_EXTRAS} {id}");
-        let name = Mutex::default();
-        Self { number, head, closed: AtomicU64::new(1), has_ended: AtomicBool::new(false), name }
+        let state_key = Mutex::default();
+        Self {
+            number,
+            head,
+            closed_until: AtomicU64::new(1),
+            has_ended: AtomicBool::new(false),
+            state_key,
+        }
     }
 
     /// The only epoch of a client without quarantine, which trusts every server.
     pub(crate) fn untracked() -> Self {
-        Self { closed: AtomicU64::new(0), ..Self::new(0, NO_EPOCH) }
+        Self { closed_until: AtomicU64::new(0), ..Self::new(0, NO_EPOCH) }
     }
 
     pub(crate) const fn number(&self) -> u64 {
@@ -51,8 +57,8 @@ impl Epoch {
         &self.head
     }
 
-    pub(super) fn name(&self) -> String {
-        self.name.lock().clone()
+    pub(super) fn state_key(&self) -> String {
+        self.state_key.lock().clone()
     }
 
     pub(super) fn is_tracked(&self) -> bool {
@@ -61,7 +67,7 @@ impl Epoch {
 
     /// Whether the server grants new locks.
     pub(crate) fn is_open(&self) -> bool {
-        self.closed.load(Ordering::Acquire) == 0
+        self.closed_until.load(Ordering::Acquire) == 0
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -69,14 +75,14 @@ impl Epoch {
     }
 
     /// Stores the quarantine's end and the Redis key from the latest heartbeat.
-    pub(crate) fn update(&self, closed: u64, name: &str) {
-        name.clone_into(&mut self.name.lock());
-        self.closed.store(closed, Ordering::Release);
+    pub(crate) fn update(&self, closed_until: u64, state_key: &str) {
+        state_key.clone_into(&mut self.state_key.lock());
+        self.closed_until.store(closed_until, Ordering::Release);
     }
 
     /// Stores the Redis key that the first heartbeat would use.
-    pub(crate) fn set_name(&self, name: String) {
-        *self.name.lock() = name;
+    pub(crate) fn set_state_key(&self, state_key: String) {
+        *self.state_key.lock() = state_key;
     }
 
     pub(crate) fn end(&self) {
@@ -86,7 +92,7 @@ impl Epoch {
     /// The quarantine as an argument for scripts that grant locks: its latest end in µs, or empty
     /// if it is over.
     pub(crate) fn quarantine_arg(&self) -> String {
-        match self.closed.load(Ordering::Acquire) {
+        match self.closed_until.load(Ordering::Acquire) {
             0 => String::new(),
             closed => closed.to_string(),
         }

@@ -1,4 +1,10 @@
 //! An open socket, and the task that reads and writes it.
+//!
+//! The task has three parts, and polls each only when that part was woken:
+//!
+//! - *driving* does the I/O of the `redis` crate.
+//! - *hosting* runs the send queue's sender, so that commands and responses need no task switch.
+//! - *watching* stops the I/O once the failure detector has found the connection dead.
 
 use std::{
     future::{pending, poll_fn},
@@ -31,13 +37,13 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Spawns the socket's task. `driver` does the I/O for `commands` until `death` completes. All
-    /// commands then fail immediately, as if the server had closed the socket.
+    /// Spawns the socket's task. `driver` does the I/O for `commands` until `found_dead` completes.
+    /// All commands then fail immediately, as if the server had closed the socket.
     pub(super) fn new(
         commands: Commands,
         closed: Closed,
         driver: BoxFuture<'static, ()>,
-        death: BoxFuture<'static, ()>,
+        found_dead: BoxFuture<'static, ()>,
         runtime: &Runtime,
     ) -> Self {
         let (guests, mut arriving) = mpsc::unbounded_channel::<BoxFuture<'static, ()>>();
@@ -54,7 +60,7 @@ impl Socket {
             pending::<()>().await;
         };
         let watching = async move {
-            death.await;
+            found_dead.await;
             stop.abort();
             pending::<()>().await;
         };

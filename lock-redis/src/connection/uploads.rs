@@ -1,4 +1,7 @@
 //! Decides when a script is sent with `EVAL` instead of `EVALSHA`.
+//!
+//! A generation counter makes exactly one call upload it. The first `NOSCRIPT` error of a
+//! generation makes the counter odd, and the next call sends the source and makes it even again.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -6,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 /// concurrent `NOSCRIPT` errors, only one call uploads it.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
-    /// A generation counter, which is odd while an upload is needed.
-    number: AtomicU64,
+    /// Odd while an upload is needed.
+    generation: AtomicU64,
     /// Whether the script has run, or a Cluster has rejected a call of it, since the last
     /// `NOSCRIPT` error for any script.
     pub(super) seems_cached: AtomicBool,
@@ -17,23 +20,23 @@ pub(super) struct Uploads {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Upload {
     pub(super) sends_source: bool,
-    number: u64,
+    generation: u64,
 }
 
 impl Uploads {
     pub(super) fn next_call(&self) -> Upload {
-        match self
-            .number
-            .try_update(Relaxed, Relaxed, |number| (number % 2 == 1).then_some(number + 1))
-        {
-            Ok(wanted) => Upload { sends_source: true, number: wanted + 1 },
-            Err(number) => Upload { sends_source: false, number },
+        match self.generation.try_update(Relaxed, Relaxed, |generation| {
+            (generation % 2 == 1).then_some(generation + 1)
+        }) {
+            Ok(wanted) => Upload { sends_source: true, generation: wanted + 1 },
+            Err(generation) => Upload { sends_source: false, generation },
         }
     }
 
     /// Records a `NOSCRIPT` error. It is ignored if the script was uploaded after that call.
-    pub(super) fn record_noscript(&self, Upload { number, .. }: Upload) {
-        let _ignored_if_stale = self.number.compare_exchange(number, number + 1, Relaxed, Relaxed);
+    pub(super) fn record_noscript(&self, Upload { generation, .. }: Upload) {
+        let _ignored_if_stale =
+            self.generation.compare_exchange(generation, generation + 1, Relaxed, Relaxed);
     }
 }
 

@@ -15,7 +15,7 @@ impl Node {
             .filter(|registration| registration.begin_successor_search())
             .cloned();
         let Some(registration) = registration else { return };
-        let Some(link) = self.try_nth(0) else { return };
+        let Some(link) = self.try_link(0) else { return };
 
         let connector = self.connector.clone();
         self.connector.runtime().spawn(Box::pin(async move {

@@ -1,5 +1,16 @@
 //! The task that watches a server for as long as it is used: it follows failovers, reconnects at
 //! once after a restart, and keeps this process in the server's registry.
+//!
+//! [`Node::ensure_watched`] runs these loops side by side in that task, where they apply:
+//!
+//! | Loop | What it does | When |
+//! |---|---|---|
+//! | `watch` | looks for a failover, and sends the heartbeat | every 3 s, or when the connection ends |
+//! | `check_epoch` | notices a restart, a flush or a dead connection | twice a second, while holding |
+//! | `query_voters` | asks a Cluster's other primaries about this one | twice a second, while holding |
+//! | `complete_copies` | reads missing pieces of other manifests | when some are missing |
+//! | `run_timer`, `keep_confirmed` | see `timers.rs` | between heartbeats |
+//! | `sweep` | see `sweep.rs` | every 20 s |
 
 use std::{
     ops::RangeInclusive,
@@ -44,10 +55,6 @@ const MAJORITY_INTERVAL: Duration = EPOCH_CHECK_INTERVAL;
 const FAILURE_TOLERANCE: RangeInclusive<Duration> =
     Duration::from_secs(2)..=Duration::from_secs(60);
 
-/// For how long into an outage one sign-off is retried. A shutdown then begins another.
-const SIGN_OFF_TIMEOUT: Duration = Duration::from_millis(1_500);
-const SIGN_OFF_RETRY_DELAY: Duration = Duration::from_millis(50);
-
 impl Node {
     /// Starts the watching task unless it is running. If it ends with its executor, the next
     /// operation restarts it.
@@ -91,36 +98,13 @@ impl Node {
         self.registration().is_some_and(|registration| registration.is_idle())
     }
 
-    /// Deregisters this process with a last heartbeat to the current primary.
-    pub(crate) async fn sign_off(&self) -> Result<()> {
-        let now = self.connector.runtime().now();
-        let until = self.unreachable_since().unwrap_or(now) + SIGN_OFF_TIMEOUT;
-        self.check_until(until).await?;
-
-        // A heartbeat removes an entry only if the process knows its expiry. If an earlier
-        // heartbeat's response was not read, it has learned that expiry only now.
-        if self.registration().is_some_and(|registration| registration.has_needless_entry()) {
-            self.check_until(until).await?;
-        }
-        Ok(())
-    }
-
-    /// Retries a check through the short outage of a restart or a planned failover.
-    async fn check_until(&self, until: Timestamp) -> Result<()> {
-        let runtime = self.connector.runtime();
-        loop {
-            match self.check(None, &mut None).await {
-                Err(error) if error.is_retryable() && runtime.now() < until => {
-                    runtime.sleep(SIGN_OFF_RETRY_DELAY).await;
-                }
-                result => return result,
-            }
-        }
-    }
-
     /// Checks the server once, and sets `ended` to the end signal of the connection that it used.
     /// The heartbeat is skipped if a report was made after `due`.
-    async fn check(&self, due: Option<Timestamp>, ended: &mut Option<Ended>) -> Result<()> {
+    pub(super) async fn check(
+        &self,
+        due: Option<Timestamp>,
+        ended: &mut Option<Ended>,
+    ) -> Result<()> {
         let resolver = self.connector.resolver();
         let address = self.connector.address();
         let checked = async {
@@ -158,7 +142,7 @@ impl Node {
     /// Lets a holder notice a new epoch, or a dead connection.
     async fn check_epoch(&self) {
         // Without a connection, this starts a reconnect, which checks the epoch itself.
-        let Some(link) = self.try_nth(0) else { return };
+        let Some(link) = self.try_link(0) else { return };
         let Some(session) = link.session() else { return };
 
         let epoch_check = pin!(session.check_epoch());
@@ -166,7 +150,7 @@ impl Node {
         self.with_majority_queries(pin!(select(epoch_check, search))).await;
 
         // If the connection has ended, the regular check may still be waiting on it.
-        drop(self.try_nth(0));
+        drop(self.try_link(0));
     }
 
     /// Lets a holder in a Cluster notice a failover of which its primary knows nothing.
@@ -198,7 +182,7 @@ impl Node {
         let has_silent_server = |link: Link| link.commands().detector().is_server_silent();
         loop {
             self.connector.runtime().sleep(DIAL_INTERVAL).await;
-            if self.try_nth(0).is_some_and(has_silent_server) {
+            if self.try_link(0).is_some_and(has_silent_server) {
                 drop(self.connector.resolver().resolve(self.connector.address()).await);
             }
         }
@@ -295,7 +279,7 @@ async fn complete_copies(weak: Weak<Node>) -> Option<()> {
     loop {
         are_missing.notified().await;
         // Without a connection, this starts a reconnect, and the next heartbeat reads the pieces.
-        if let Some(link) = weak.upgrade()?.try_nth(0) {
+        if let Some(link) = weak.upgrade()?.try_link(0) {
             link.session()?.read_missing_pieces().await;
         }
     }

@@ -14,8 +14,8 @@ use redis::ConnectionAddr;
 
 use super::{
     cluster::{Cluster, DiscoveryConnection},
+    fan_out::FanOut,
     report::Report,
-    round::Round,
 };
 use crate::{
     connection::{Commands, Socket},
@@ -41,7 +41,7 @@ impl Cluster {
     pub(super) fn query_all<'a>(
         &'a self,
         addresses: &'a [ConnectionAddr],
-    ) -> Round<'a, impl Stream<Item = Report> + Unpin + Send + 'a> {
+    ) -> FanOut<'a, impl Stream<Item = Report> + Unpin + Send + 'a> {
         self.expire_discovery_connections();
         let queries: FuturesUnordered<_> = addresses
             .iter()
@@ -54,7 +54,7 @@ impl Cluster {
 
         // A knock and a new connection take three or four round trips, which may all be slow.
         let timeout = self.config.response_timeout.get();
-        Round::new(reports, self.runtime(), timeout, HEAD_START + DIAL_INTERVAL + timeout * 11)
+        FanOut::new(reports, self.runtime(), timeout, HEAD_START + DIAL_INTERVAL + timeout * 11)
     }
 
     /// Queries a primary on its lane, which reconnects by itself. Any other node is queried on its
@@ -93,7 +93,7 @@ impl Cluster {
 
     /// The connection for locks to the primary at this address, if there is one.
     pub(super) fn link_to(&self, at: &ConnectionAddr) -> Option<Link> {
-        let mut links = self.nodes().into_iter().filter_map(|node| node.try_nth(0));
+        let mut links = self.nodes().into_iter().filter_map(|node| node.try_link(0));
         links.find(|link| link.address() == at)
     }
 

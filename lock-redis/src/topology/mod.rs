@@ -4,9 +4,9 @@
 mod asking;
 mod cluster;
 mod discovery;
+mod fan_out;
 mod nodes;
 mod report;
-mod round;
 mod route;
 mod sentinel;
 mod shard;
@@ -18,6 +18,6 @@ pub(crate) use nodes::Nodes;
 #[cfg(feature = "__fuzzing")]
 pub(crate) fn learn_slots(value: &redis::Value) {
     if let Some(ranges) = slots::read(value) {
-        slots::Map::default().learn(&ranges, leasehold::Timestamp::ORIGIN);
+        slots::SlotMap::default().learn(&ranges, leasehold::Timestamp::ORIGIN);
     }
 }

@@ -57,7 +57,7 @@ impl Nodes {
                 let node = route.node();
                 let lane = route.node().lane_of(key);
                 let failed = 'sent: {
-                    let link = match node.try_nth(lane) {
+                    let link = match node.try_link(lane) {
                         Some(link) => link,
                         None => match retries.link(node, lane).await {
                             Ok(link) => link,

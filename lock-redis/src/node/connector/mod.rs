@@ -1,4 +1,14 @@
-//! Connects to one server at its current address.
+//! Makes the connections to one server, at its current address.
+//!
+//! A connection for commands goes through these steps in `connect_or_keep`:
+//!
+//! 1. Dial: find the address, connect and log in. [`redial`] does that for a server that hangs.
+//! 2. Verify: read `INFO`, and let the [`Resolver`] check that this is the right server.
+//! 3. Admit: check its settings, and choose the scripts that it can run ([`Admission`]).
+//! 4. Enter its epoch: reclaim this process's leases, if the server may have lost them.
+//!
+//! A subscription (`listen`) needs only the first two. The *first promise* in `docs/guarantees.md`,
+//! that a running holder reclaims its leases in time, depends on how long these steps take.
 
 mod redial;
 
@@ -46,6 +56,7 @@ pub(crate) enum Dialing {
     EachSecond,
 }
 
+/// The address that was dialed, the signal for its next change, and the socket.
 pub(super) type Dialed = (ConnectionAddr, Moved, Socket);
 
 struct Inner {
@@ -121,8 +132,8 @@ impl Connector {
             let info = self.verify(&socket).await?;
             let ended = Ended::new(&socket, moved);
             let keyspace = server.keyspace.lock().clone();
-            let declared = resolver.shard().map(|_| keyspace.clone());
-            if info.is_cluster_node() && declared.is_none() {
+            let cluster_keyspace = resolver.shard().map(|_| keyspace.clone());
+            if info.is_cluster_node() && cluster_keyspace.is_none() {
                 return Err(error::node_of_a_cluster());
             }
 
@@ -130,7 +141,14 @@ impl Connector {
                 let socket = socket.clone();
                 let address = address.clone();
                 let ended = ended.clone();
-                Connection::new(socket, address, ended, scripts, declared.clone(), &dialer.runtime)
+                Connection::new(
+                    socket,
+                    address,
+                    ended,
+                    scripts,
+                    cluster_keyspace.clone(),
+                    &dialer.runtime,
+                )
             };
             let (connection, settings) =
                 self.0.admission.admit(&info, &keyspace, with_scripts).boxed().await?;

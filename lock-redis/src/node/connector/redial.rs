@@ -7,6 +7,12 @@
 //! With [`Dialer::keeps_slow_handshake`], a reconnection therefore reports a timeout, but keeps its
 //! handshake. It begins another one only if a knock overtakes it, if the address is known to have
 //! changed, if knocks may be ignored, or before a default lease would expire.
+//!
+//! [`Redial::run`] races two kinds of futures, and the first connection or error wins:
+//!
+//! - `first_dial` begins at once, and may outlast several timeouts.
+//! - `dial_if_overtaken` begins after each knock interval. It knocks, and dials only if the knock
+//!   *overtakes* the earlier dials: it gets a reaction while they make no progress.
 
 use std::{
     future::{pending, poll_fn},
@@ -77,10 +83,16 @@ struct State {
     progress: u64,
     /// Whether a dial or a knock has received a late response.
     is_server_slow: bool,
-    /// The first and the last reaction in the current series. A gap or a dial ends a series.
-    reactions: Option<(Timestamp, Timestamp)>,
+    reactions: Option<ReactionSeries>,
     /// When the last delayed dial will have connected, if its server is prompt.
     protected_until: Option<Timestamp>,
+}
+
+/// Reactions to knocks that have followed each other without a gap or a dial in between.
+#[derive(Clone, Copy)]
+struct ReactionSeries {
+    first: Timestamp,
+    last: Timestamp,
 }
 
 impl<'a> Redial<'a> {
@@ -166,6 +178,8 @@ impl<'a> Redial<'a> {
         })
     }
 
+    /// Keeps one handshake going, and reports each timeout. Dials again beside it once knocks can't
+    /// be relied on to find a successor.
     async fn outlast_timeouts(&self) -> Result<Dialed> {
         let mut handshake = self.begin_handshake().await?;
         let mut timeouts = 0;
@@ -208,6 +222,7 @@ impl<'a> Redial<'a> {
         }
     }
 
+    /// Whether the server has been slow for so long that another dial would save no default lease.
     fn is_long_backlog(&self) -> bool {
         self.dialer.runtime.now().since(self.began) >= RESCUE_PERIOD
             && self.state.lock().is_server_slow
@@ -268,9 +283,9 @@ impl<'a> Redial<'a> {
         let max_gap = self.knock_interval() + MAX_JITTER;
         let reactions = &mut self.state.lock().reactions;
 
-        let series = reactions.filter(|(_, last)| now.since(*last) <= max_gap);
-        let first = series.map_or(now, |(first, _)| first);
-        *reactions = Some((first, now));
+        let series = reactions.filter(|series| now.since(series.last) <= max_gap);
+        let first = series.map_or(now, |series| series.first);
+        *reactions = Some(ReactionSeries { first, last: now });
         now.since(first)
     }
 

@@ -72,10 +72,10 @@ impl SendQueue {
     pub(crate) fn acquire(
         &self,
         acquiring: Acquiring,
-        class: Priority,
+        priority: Priority,
     ) -> impl Future<Output = Result<AcquireResponse>> {
         let grouped = acquiring.fits_group();
-        self.add(class, grouped, |caller| Operation::Acquire(acquiring, caller))
+        self.add(priority, grouped, |caller| Operation::Acquire(acquiring, caller))
     }
 
     /// Adds a release, which is sent even if its caller is gone.
@@ -93,19 +93,20 @@ impl SendQueue {
     ) -> BoxFuture<'_, Result<Value>> {
         let args = args.iter().map(|arg| arg.to_vec()).collect();
         let script = Script { op, keys: keys.to_vec(), args };
-        let class = if op == Op::Extend { Priority::Renewal } else { Priority::Holder };
-        Box::pin(self.add(class, false, |caller| Operation::Script(script, caller)))
+        let priority = if op == Op::Extend { Priority::Renewal } else { Priority::Holder };
+        let grouped = false;
+        Box::pin(self.add(priority, grouped, |caller| Operation::Script(script, caller)))
     }
 
     fn add<T, F: FnOnce(oneshot::Sender<Result<T>>) -> Operation>(
         &self,
-        class: Priority,
+        priority: Priority,
         grouped: bool,
         operation: F,
     ) -> impl Future<Output = Result<T>> + use<'_, T, F> {
         let (caller, mut response) = oneshot::channel();
         let grouped = grouped && self.script_path != ScriptPath::General;
-        self.backlog.add(class, operation(caller), grouped);
+        self.backlog.add(priority, operation(caller), grouped);
 
         async move {
             if self.connection.runtime().is_background() {
@@ -119,14 +120,17 @@ impl SendQueue {
     /// running sender makes progress once per `response_timeout`, so the connection is abandoned
     /// after two without any.
     async fn watch_sender<T>(&self, response: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
-        let mut seen = [None; 2];
+        // The sender's signs of life one timeout ago, and two timeouts ago.
+        let mut last = None;
+        let mut before_last = None;
         loop {
             let signs_of_life = Some(self.connection.commands().detector().signs_of_life());
-            if seen == [signs_of_life; 2] {
+            if last == signs_of_life && before_last == signs_of_life {
                 self.connection.abandon();
                 return Err(no_response());
             }
-            seen = [seen[1], signs_of_life];
+            before_last = last;
+            last = signs_of_life;
 
             if let Some(response) =
                 timeout(self.real_time.clock(), self.backlog.timeout, &mut *response).await

@@ -27,16 +27,22 @@ impl Reason {
     }
 }
 
+/// The TTLs that a heartbeat offers for this process's registry entry. The server picks one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EntryTtl {
+    /// For a server that is open and shows no replica.
+    pub(super) alone: Duration,
+    /// For any other, where a replaced primary may keep serving.
+    pub(super) with_replicas: Duration,
+}
+
 /// The data that a heartbeat publishes about this process.
 #[derive(Debug)]
 pub(super) struct HeartbeatPayload {
     pub(super) reason: Reason,
     /// Whether this is a follow-up heartbeat, which only uploads more pieces.
     pub(super) is_follow_up: bool,
-    /// The TTL of the registry entry: without replicas, and where a replaced primary may keep
-    /// serving.
-    pub(super) entry_ttl: Duration,
-    pub(super) entry_ttl_with_replicas: Duration,
+    pub(super) entry_ttl: EntryTtl,
     /// The head of the process's manifest. Empty if it publishes none.
     pub(super) head: String,
     /// The leases that the manifest covers.
@@ -53,7 +59,7 @@ pub(crate) struct Heartbeat {
     pub(super) payload: HeartbeatPayload,
     pub(super) sent: Timestamp,
     /// The Redis key that stores the epoch's state.
-    pub(super) name: String,
+    pub(super) epoch_key: String,
     pub(super) failover: Option<u64>,
     /// Whether it asks for the registry or its summary.
     pub(super) reads_registry: bool,

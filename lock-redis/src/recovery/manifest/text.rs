@@ -98,7 +98,7 @@ impl<'a> Manifest<'a> {
         let mut lines = self.lines.lines();
         while let Some(line) = lines.next() {
             let ([token, left, age], rest) = numbers(line)?;
-            claims.push(claim(token, [left, age], passed, rest, lines.next()?)?);
+            claims.push(claim(token, left, age, passed, rest, lines.next()?)?);
         }
 
         // The last piece that lists an id overrides all earlier ones.
@@ -113,11 +113,9 @@ impl<'a> Manifest<'a> {
                 }
 
                 let ([token, until, ahead, since], rest) = numbers(line)?;
-                let times = [
-                    until.saturating_sub(self.number).max(ahead),
-                    self.number.saturating_sub(since),
-                ];
-                let claim = claim(token, times, passed, rest, lines.next()?)?;
+                let left = until.saturating_sub(self.number).max(ahead);
+                let age = self.number.saturating_sub(since);
+                let claim = claim(token, left, age, passed, rest, lines.next()?)?;
                 named.entry(claim.id().to_owned()).or_default().push(claim);
             }
             latest.extend(named);
@@ -142,7 +140,7 @@ fn numbers<const N: usize>(mut line: &str) -> Option<([u64; N], &str)> {
 
 /// Parses a claim from a manifest that was written `passed` ago. `rest` holds the mode and the
 /// holder.
-fn claim(token: u64, [left, age]: [u64; 2], passed: u64, rest: &str, key: &str) -> Option<Claim> {
+fn claim(token: u64, left: u64, age: u64, passed: u64, rest: &str, key: &str) -> Option<Claim> {
     let (mode, holder) = rest.split_once(' ')?;
     Some(Claim {
         key: key.to_owned(),

@@ -81,7 +81,7 @@ pub(crate) enum Grants {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EpochStatus {
     /// The Redis key that stores the epoch's state.
-    pub(crate) name: String,
+    pub(crate) epoch_key: String,
     /// When the epoch was first recorded.
     pub(crate) since: u64,
     /// When the server responded. Zero before the first response.
@@ -100,7 +100,12 @@ pub(crate) struct EpochStatus {
 
 impl EpochStatus {
     /// Reads the response to a heartbeat that was sent at `sent`. It has arrived `now`.
-    pub(crate) fn of(reply: &Registered, name: String, sent: Timestamp, now: Timestamp) -> Self {
+    pub(crate) fn of(
+        reply: &Registered,
+        epoch_key: String,
+        sent: Timestamp,
+        now: Timestamp,
+    ) -> Self {
         let from_now = |time: u64| Duration::from_micros(time.saturating_sub(reply.now));
         let awaited_sample =
             reply.awaited.names.iter().rev().take(MAX_NAMES).map(|name| decode_holder(name));
@@ -110,7 +115,7 @@ impl EpochStatus {
         let extends_from = now + wait + wait / (1_000_000 / ServerClock::DRIFT_PPM);
 
         Self {
-            name,
+            epoch_key,
             since: reply.since,
             at: reply.now,
             sent,

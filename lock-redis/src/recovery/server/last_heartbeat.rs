@@ -22,7 +22,7 @@ pub(crate) struct LastHeartbeat {
     pub(crate) epoch_id: String,
     pub(crate) since: u64,
     /// The Redis key that stores that epoch's state.
-    pub(crate) name: String,
+    pub(crate) epoch_key: String,
     pub(crate) grants: Grants,
     /// The number of the latest failover at that time, if there is a majority that counts them.
     pub(crate) failover: u64,
@@ -48,8 +48,8 @@ impl LastHeartbeat {
 
     /// Whether the epoch's state and the registry have moved to other Redis keys since this
     /// heartbeat.
-    pub(crate) fn has_moved_keys(&self, name: &str) -> bool {
-        !self.name.is_empty() && self.name != name
+    pub(crate) fn has_moved_keys(&self, epoch_key: &str) -> bool {
+        !self.epoch_key.is_empty() && self.epoch_key != epoch_key
     }
 
     /// Whether this stored epoch state belongs to the same epoch as this heartbeat.

@@ -1,4 +1,7 @@
 //! Asks several servers at once, of which some may be slow or silent.
+//!
+//! The deadline starts out generous, in case all servers are slow. It gets shorter with the first
+//! response, and again once the caller has enough of them.
 
 use std::time::Duration;
 
@@ -8,9 +11,9 @@ use leasehold::{Runtime, Timestamp, timeout_at};
 /// How long the remaining servers get once enough have responded.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Collects the servers' responses until a deadline. New connections wait for a round, so it must
+/// Collects the servers' responses until a deadline. New connections wait for this, so it must
 /// end before a silent server would count as dead.
-pub(super) struct Round<'a, S> {
+pub(super) struct FanOut<'a, S> {
     responses: S,
     runtime: &'a Runtime,
     until: Timestamp,
@@ -18,8 +21,8 @@ pub(super) struct Round<'a, S> {
     usual_end: Timestamp,
 }
 
-impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
-    /// Starts a round that lasts up to `at_most`, and usually up to two `response_timeout`s.
+impl<'a, S: Stream + Unpin + Send> FanOut<'a, S> {
+    /// The collection lasts up to `at_most`, and usually up to two `response_timeout`s.
     pub(super) fn new(
         responses: S,
         runtime: &'a Runtime,
@@ -32,7 +35,7 @@ impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
         Self { responses, runtime, until, usual_end }
     }
 
-    /// `None` if all have responded, or the round is over.
+    /// `None` if all have responded, or the deadline has passed.
     pub(super) async fn next(&mut self) -> Option<S::Item> {
         timeout_at(self.runtime.clock(), self.until, self.responses.next()).await.flatten()
     }

@@ -156,21 +156,18 @@ impl Transport {
             (ConnectionAddr::Tcp(host, port), Self { machine: Some(machine), .. }) => {
                 let idle = self.user_timeout.get();
                 let unacknowledged = self.unacknowledged(Duration::ZERO);
-                Stream::new(machine.connect(host, *port, idle, unacknowledged).await?, false)
+                Stream::plain(machine.connect(host, *port, idle, unacknowledged).await?)
             }
             (ConnectionAddr::Tcp(host, port), _) => {
-                Stream::new(self.open_tcp(host, *port, settings).await?, false)
+                Stream::plain(self.open_tcp(host, *port, settings).await?)
             }
             #[cfg(feature = "__tls")]
             (ConnectionAddr::TcpTls { host, port, .. }, Self { tls: Some(tls), .. }) => {
-                Stream::new(
-                    tls.secure(host, self.open_tcp(host, *port, settings).await?).await?,
-                    true,
-                )
+                Stream::tls(tls.secure(host, self.open_tcp(host, *port, settings).await?).await?)
             }
             #[cfg(unix)]
             (ConnectionAddr::Unix(path), _) => {
-                Stream::new(tokio::net::UnixStream::connect(path).await?, false)
+                Stream::plain(tokio::net::UnixStream::connect(path).await?)
             }
             _ => return Ok(None),
         }))
