@@ -2,6 +2,10 @@
 //!
 //! The server keeps a minimum hold after a release or an expiry. But if the caller never received
 //! the grant, no work has run and the key must be freed. Only the client can tell the difference.
+//!
+//! So each acquire is tracked by an [`OpenCall`]. If that ends without a response, its grant counts
+//! as [missing](Delivery::Missing), and a release of its id is sent as `leave`, which also ends the
+//! hold.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -44,7 +44,7 @@ impl Pause {
         }
     }
 
-    /// Reads any reply. On schema version 4, that shows only the time for which all requests wait.
+    /// Reads the pause from any reply. Schema version 4 reports only `for_all`.
     pub(crate) fn of_reply(reply: &Reply) -> Self {
         let health = reply.notice("pause ").and_then(|health| Self::of_health(&health));
         health.unwrap_or_else(|| Self::without_cause(reply.quarantine))

@@ -7,7 +7,7 @@ use leasehold::{Error, Result, setting};
 
 use super::{pairs, url};
 
-/// The other names that sqlx has for options of libpq.
+/// Each of sqlx's own option names, with its name in libpq.
 pub(super) const SQLX_NAMES: [(&str, &str); 5] = [
     ("ssl-mode", "sslmode"),
     ("ssl-root-cert", "sslrootcert"),
@@ -18,13 +18,14 @@ pub(super) const SQLX_NAMES: [(&str, &str); 5] = [
 
 /// An address that was split into its options.
 pub(super) struct Address<'a> {
-    /// The setting that has it.
+    /// The setting that it came from, for errors: `url` or `listen_url`.
     pub(super) field: &'static str,
     text: &'a str,
-    /// Also host, port, user and database, but not the password.
+    /// All options by name, including `host`, `port`, `user` and `dbname`, but not the password.
     pub(super) options: BTreeMap<String, String>,
     pub(super) password: Option<Vec<u8>>,
-    /// The option behind a password that has no quotes. It may be the rest of that password.
+    /// The option that follows an unquoted password. Errors hide it, since it may be the rest of
+    /// that password.
     pub(super) after_password: Option<&'a str>,
 }
 
@@ -82,8 +83,8 @@ impl<'a> Address<'a> {
         Ok(())
     }
 
-    /// A value as text. Errors and the server's log show values, so none may have swallowed the
-    /// password.
+    /// Converts a value to text. It rejects one that contains `password=`, as after a wrong
+    /// separator, because errors and the server's log show values.
     fn text_of(&self, name: &str, value: Vec<u8>) -> Result<String> {
         let value = String::from_utf8(value).map_err(|_| self.invalid("a url in UTF-8"))?;
         if name != "options" && value.to_ascii_lowercase().contains("password=") {

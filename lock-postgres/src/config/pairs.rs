@@ -18,7 +18,7 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
     let mut rest = text;
     let mut follows_password = false;
     while !rest.is_empty() {
-        let Some((name, value, is_quoted, after)) = pair(rest) else {
+        let Some(Pair { name, value, is_quoted, after }) = pair(rest) else {
             return Err(address.invalid(
                 "pairs `NAME=VALUE` for PostgreSQL, with a pair of `'` around each value that is \
                  empty or has spaces",
@@ -46,8 +46,18 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
     Ok(())
 }
 
-/// The name and the value of the first pair, whether the value has quotes, and what follows it.
-fn pair(text: &str) -> Option<(&str, String, bool, &str)> {
+/// One `NAME=VALUE`.
+struct Pair<'a> {
+    name: &'a str,
+    /// Without its quotes and escapes.
+    value: String,
+    is_quoted: bool,
+    /// The rest of the text.
+    after: &'a str,
+}
+
+/// Reads the first pair. `None` if it is malformed.
+fn pair(text: &str) -> Option<Pair<'_>> {
     let (name, after_name) = name(text)?;
     let start = after_name.trim_start();
     let is_quoted = start.starts_with('\'');
@@ -67,11 +77,10 @@ fn pair(text: &str) -> Option<(&str, String, bool, &str)> {
 
     // In `user= sslmode=require`, an empty variable of a shell has left the value out.
     let is_next_pair = !is_quoted && start.len() < after_name.len() && is_pair(name, &value);
-    (!is_next_pair).then_some((name, value, is_quoted, characters.as_str()))
+    (!is_next_pair).then_some(Pair { name, value, is_quoted, after: characters.as_str() })
 }
 
-/// Whether what stands where the value of this option belongs is a pair itself. A password in
-/// Base64 may end with `=`.
+/// Whether this option's value is really the next pair. A password in Base64 may end with `=`.
 fn is_pair(option: &str, value: &str) -> bool {
     name(value).is_some_and(|(_, rest)| option != "password" || !rest.trim_matches('=').is_empty())
 }

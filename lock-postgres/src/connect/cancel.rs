@@ -64,8 +64,9 @@ impl Peer {
     }
 }
 
-/// A stream whose shutdown sends nothing, and waits for that of the other end. Around a TLS
-/// connector it makes such streams, since the goodbye of TLS also closes a connection.
+/// A stream whose shutdown sends nothing, and waits for the server to close it. Wrapped around a
+/// TLS connector, it wraps the resulting stream, since TLS's `close_notify` would also close the
+/// connection.
 struct KeptOpen<T>(T);
 
 impl<S, T: TlsConnect<S>> TlsConnect<S> for KeptOpen<T> {

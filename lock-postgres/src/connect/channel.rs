@@ -3,28 +3,30 @@
 use futures::future::join;
 use tokio_postgres::Client;
 
+/// Whether the main connection receives notifications.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Listening {
-    /// A pooler may share the session, a `listen_url` has a connection of its own, or the user may
-    /// not call `pg_notify`.
+    /// It can't listen: a pooler may share the session, a `listen_url` has a connection of its own,
+    /// or the user may not call `pg_notify`.
     #[default]
     Never,
+    /// It may listen, but has no need to.
     Off,
     On,
 }
 
 #[derive(Default)]
 pub(crate) struct Channel {
-    /// What holds for the next statement.
+    /// The state from the next statement on.
     pub(crate) listening: Listening,
-    /// What must be sent for that.
-    change: Option<String>,
+    /// The `LISTEN` or `UNLISTEN` that must precede that statement.
+    pending_sql: Option<String>,
 }
 
 impl Channel {
     /// Starts or stops listening on the channel `name`, from the next statement on.
     pub(crate) fn listen_if(&mut self, is_wanted: bool, name: &str) {
-        (self.listening, self.change) = match (self.listening, is_wanted) {
+        (self.listening, self.pending_sql) = match (self.listening, is_wanted) {
             (Listening::Off, true) => (Listening::On, Some(format!("LISTEN {name}"))),
             (Listening::On, false) => (Listening::Off, Some(format!("UNLISTEN {name}"))),
             _ => return,
@@ -39,7 +41,7 @@ impl Channel {
         statement: impl Future<Output = T> + Send,
     ) -> T {
         let change = async {
-            if let Some(sql) = self.change.take()
+            if let Some(sql) = self.pending_sql.take()
                 && client.batch_execute(&sql).await.is_err()
             {
                 self.listening = Listening::Never;

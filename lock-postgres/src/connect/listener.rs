@@ -1,4 +1,8 @@
 //! The connection to the `listen_url`, which receives handoffs and revocations behind a pooler.
+//!
+//! After each `LISTEN`, it asks the worker to send a test message on the main connection, and
+//! counts as working only once a message has arrived. It is pinged while it is quiet, and
+//! reconnects with backoff. Waiters poll whenever it does not work.
 
 use std::time::Duration;
 
@@ -40,7 +44,7 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
         backoff.wait().await;
         let link = subscribe(dialer, &inbox.listening_name).await;
         backoff.record_attempt(link.as_ref().err());
-        inbox.listening.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
+        inbox.listen_result.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
         let Ok(mut link) = link else { continue };
 
         backoff.record_success();
@@ -56,7 +60,7 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
         inbox.set_receiving(false);
         let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed or silent");
         backoff.record_failure(&ended);
-        inbox.listening.send_replace(Some(Err(ended)));
+        inbox.listen_result.send_replace(Some(Err(ended)));
         inbox.revocations.notify_may_have_missed();
     }
 }
@@ -82,7 +86,7 @@ async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -
 
         if !std::mem::replace(&mut warned, true) {
             observe::warn!(
-                server = dialer.server,
+                server = dialer.display_name,
                 "no test message has arrived, so waiters poll: listen_url must point at the same \
                  database, bypassing any pooler in transaction mode"
             );

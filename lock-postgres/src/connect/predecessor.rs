@@ -1,7 +1,9 @@
-//! Ends the session of an idle connection that has failed at its first use.
+//! Ends the server's session of a stale connection: one that was kept while idle, and has failed at
+//! its first use.
 //!
-//! That call may still be on its way, and could be granted after its repetition was refused.
-//! Releasing the id would prevent that too, but a caller that polls asks again with the same id.
+//! The failed call is retried on a new connection, but may itself still reach the old session. It
+//! could then be granted after the retry was refused. Releasing its id would prevent that too, but
+//! a caller that polls uses the same id again.
 
 use serde::Deserialize;
 use tokio_postgres::{Client, SimpleQueryMessage};
@@ -31,6 +33,8 @@ impl Predecessor {
         let Self::Stale(Session { process_id, server_started, seen_at }) = *self else { return };
         *self = Self::Unknown;
 
+        // This terminates the session if it still exists, and returns a row only if it may have
+        // survived. Another server or a later start means that the process id was reused.
         let sql = format!(
             "SELECT FROM pg_catalog.pg_stat_activity WHERE CASE
                 WHEN pid <> {process_id} THEN false

@@ -20,7 +20,7 @@ use tokio_postgres::{
 /// In a cancel request, the process id follows this number.
 const CANCEL_REQUEST_CODE: [u8; 4] = 80_877_102_i32.to_be_bytes();
 
-/// This sends nothing.
+/// The process id that was reported to this client. Nothing is sent to the server.
 pub(super) async fn reported_to(client: &Client) -> Option<i32> {
     let mut written = Vec::new();
     client.cancel_token().cancel_query_raw(Recorder(&mut written), NoHandshake).await.ok()?;
@@ -30,9 +30,10 @@ pub(super) async fn reported_to(client: &Client) -> Option<i32> {
     Some(i32::from_be_bytes(*id))
 }
 
-/// A stream that keeps what is written to it, and agrees to TLS.
+/// A stream that records what is written to it. It replies `S` to the request for TLS.
 struct Recorder<'a>(&'a mut Vec<u8>);
 
+/// A TLS connector that returns the stream unchanged, so that the request stays readable.
 struct NoHandshake;
 
 impl<'a> TlsConnect<Recorder<'a>> for NoHandshake {

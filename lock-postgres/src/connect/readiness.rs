@@ -1,7 +1,11 @@
-//! Gives callers extra time to connect on first use and after an idle period.
+//! Gives callers extra time to connect on first use and after an idle period: the *allowance*.
 //!
-//! The connection attempt continues after that time has expired. Callers spend it before their
-//! operation if the connection is known to be closed, and otherwise during their operation.
+//! - If there is no connection, callers spend it in [`Readiness::wait`], before their timeouts
+//!   start.
+//! - If a kept connection turns out to be stale, their operations are already under way.
+//!   [`Readiness::reconnect_end`] then tells them for how long their timeouts don't count.
+//!
+//! The connection attempt continues after the allowance has run out.
 
 use std::time::Duration;
 
@@ -10,10 +14,11 @@ use tokio::{sync::watch, task::unconstrained};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Nobody has asked for a connection. The first who does waits for so long.
+    /// No caller has asked for a connection yet. The first one starts this allowance.
     Idle(Duration),
     /// Callers wait until then.
     Connecting(Timestamp),
+    /// The last attempt has failed, so callers no longer wait here.
     Failed,
     /// Operations may have been sent. It stays so if the connection breaks.
     Connected,

@@ -9,9 +9,10 @@ use crate::schema::LockSchema;
 #[derive(Clone)]
 pub(crate) struct ValidatedConfig {
     pub(crate) dialer: Dialer,
+    /// The dialer for `listen_url`, if that is set.
     pub(crate) listener: Option<Dialer>,
     pub(crate) schema: LockSchema,
-    /// The statement for all operations, in that schema.
+    /// The statement for all operations, `CALL leasehold.run(…)`, rewritten for that schema.
     pub(crate) run: String,
     pub(crate) response_timeout: Timeout,
     pub(crate) install: bool,

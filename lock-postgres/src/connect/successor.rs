@@ -2,6 +2,9 @@
 //!
 //! Two primaries are not refused, because that would also block the safe move to a promoted
 //! synchronous standby while the old primary still runs.
+//!
+//! Instead, a new connection asks the URL's other hosts for their timelines, and moves to the
+//! primary with the latest one.
 
 use futures::future::join_all;
 use leasehold::{Result, observe};
@@ -40,7 +43,7 @@ pub(crate) async fn latest_primary(mut link: Link, dialer: &Dialer) -> Link {
     for (other, other_link) in asked.into_iter().flatten() {
         if other.system == own.system && other.timeline > timeline {
             observe::warn!(
-                server = dialer.server,
+                server = dialer.display_name,
                 "a replaced primary accepts writes again, so its successor is used: stop the old \
                  primary, since processes that are connected to it don't share these locks"
             );

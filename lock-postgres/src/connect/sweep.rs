@@ -1,8 +1,9 @@
-//! Periodic deletion of expired claims.
+//! Deletes expired leases and queue entries (*claims*) from the server's table, periodically.
 //!
-//! A sweep shares the main connection, so it has a short timeout. During a long transaction it can
-//! take much longer, and then gets a dedicated connection. No lock depends on a sweep, so failures
-//! are only logged.
+//! A *short* sweep shares the main connection, so it has a short timeout. While another session has
+//! a long transaction, a sweep can take much longer. After two cancellations, a *long* sweep
+//! therefore runs on a dedicated connection. No lock depends on a sweep, so failures are only
+//! logged.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const LONG_SWEEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After so many short sweeps in a row were cancelled, a long one follows. One is not enough, since
 /// a stall of the server cancels a sweep of many processes, which must not all connect.
-const CANCELLATIONS: u32 = 2;
+const CANCELLATIONS_BEFORE_LONG_SWEEP: u32 = 2;
 
 /// The SQLSTATE of a statement that has run into its `statement_timeout`.
 const QUERY_CANCELED: &str = "57014";
@@ -75,7 +76,7 @@ impl<'a> Failures<'a> {
     pub(crate) fn add(&mut self, error: &Error) {
         if error.code() == Some(QUERY_CANCELED) {
             self.cancellations += 1;
-            if self.cancellations == CANCELLATIONS {
+            if self.cancellations == CANCELLATIONS_BEFORE_LONG_SWEEP {
                 self.cancellations = 0;
                 self.long_sweep_wanted.notify_waiters();
             }
@@ -119,7 +120,7 @@ async fn long_sweep(settings: &ValidatedConfig) -> Result<()> {
 }
 
 fn warn(settings: &ValidatedConfig, error: &Error) {
-    let server = &settings.dialer.server;
+    let server = &settings.dialer.display_name;
     let error = error as &dyn std::error::Error;
     observe::warn!(
         server,

@@ -2,6 +2,9 @@
 //!
 //! Serverless databases suspend when they get no queries, and bill for the time they are awake. An
 //! idle process therefore sends nothing.
+//!
+//! A process is idle once it has held no lease and made no call for [`IDLE_TIMEOUT`]. The leases
+//! are inferred from the responses to its submissions.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,25 +21,25 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub(super) struct IdleTracker {
     /// The leases that were not released.
-    held: BTreeMap<LeaseId, Term>,
+    held: BTreeMap<LeaseId, HeldLease>,
     /// When a lease was last held, or a call was made.
-    last: Timestamp,
+    last_active: Timestamp,
 }
 
 #[derive(Debug)]
-struct Term {
+struct HeldLease {
     granted: Timestamp,
     ends: Timestamp,
 }
 
 impl IdleTracker {
     pub(super) const fn new(now: Timestamp) -> Self {
-        Self { held: BTreeMap::new(), last: now }
+        Self { held: BTreeMap::new(), last_active: now }
     }
 
     /// Records a submission that has come.
     pub(super) fn record_arrival(&mut self, submission: &Submission) {
-        self.last = self.last.max(submission.arrived_at);
+        self.last_active = self.last_active.max(submission.arrived_at);
     }
 
     /// Records a submission that was sent, with its response if it has one.
@@ -46,15 +49,15 @@ impl IdleTracker {
         response: Option<&Response>,
         now: Timestamp,
     ) {
-        self.last = now;
+        self.last_active = now;
         let Some(id) = submission.id else { return };
         match (submission.op, submission.ttl, response) {
             ("release" | "leave", ..) | (_, _, Some(Response::Done(false))) => {
                 self.held.remove(&id);
             }
             (_, Some(ttl), Some(Response::Granted(_) | Response::Done(true))) => {
-                let term = self.held.entry(id).or_insert(Term { granted: now, ends: now });
-                term.ends = term.ends.max(now + Duration::from_micros(ttl));
+                let lease = self.held.entry(id).or_insert(HeldLease { granted: now, ends: now });
+                lease.ends = lease.ends.max(now + Duration::from_micros(ttl));
             }
             _ => {}
         }
@@ -65,25 +68,25 @@ impl IdleTracker {
     }
 
     pub(super) fn holds(&self, id: LeaseId, now: Timestamp) -> bool {
-        self.held.get(&id).is_some_and(|term| term.ends > now)
+        self.held.get(&id).is_some_and(|lease| lease.ends > now)
     }
 
-    /// The leases that have not ended, each after the instant of its grant.
+    /// The leases that have not ended, as pairs of grant time and id.
     pub(super) fn leases(&self, now: Timestamp) -> impl Iterator<Item = (Timestamp, LeaseId)> {
-        let live = self.held.iter().filter(move |(_, term)| term.ends > now);
-        live.map(|(id, term)| (term.granted, *id))
+        let live = self.held.iter().filter(move |(_, lease)| lease.ends > now);
+        live.map(|(id, lease)| (lease.granted, *id))
     }
 
     /// Records a sweep that began at this instant, and forgets the leases that had ended by then.
     pub(super) fn record_sweep(&mut self, swept: Timestamp) {
         if self.holds_leases() {
-            self.held.retain(|_, term| term.ends > swept);
-            self.last = swept;
+            self.held.retain(|_, lease| lease.ends > swept);
+            self.last_active = swept;
         }
     }
 
     /// Whether a sweep that began at this instant was the last one that is needed.
     pub(super) fn is_idle(&self, swept: Timestamp) -> bool {
-        swept.since(self.last) >= IDLE_TIMEOUT
+        swept.since(self.last_active) >= IDLE_TIMEOUT
     }
 }

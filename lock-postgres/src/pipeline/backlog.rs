@@ -1,4 +1,8 @@
 //! The priority queue of unsent operations, from which batches are built.
+//!
+//! [`Backlog::take`] fills each batch from all three priorities. An operation whose key was busy is
+//! *postponed* for a moment. Four times a second at most, a *triage* drops the operations whose
+//! callers have gone, and under overload moves the newest requests ahead of older ones.
 
 use std::{cmp::Reverse, collections::VecDeque, time::Duration};
 
@@ -27,7 +31,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// When there is a submission to send, unless another one comes. That may be in the past.
+    /// When the next submission is due: in the past if one is ready, and never if there is none.
     pub(super) fn next_due(&self) -> Timestamp {
         match self.len() {
             0 => self.postponement_end.unwrap_or(Timestamp::MAX),
@@ -95,6 +99,7 @@ impl Backlog {
 
         if std::mem::take(&mut self.is_overloaded) && self.len() > capacity {
             for queue in &mut self.queues {
+                // All other operations keep their order, ahead of the new requests.
                 let rank = |submission: &Submission| {
                     submission.is_new_request.then_some(Reverse(submission.number))
                 };
@@ -103,8 +108,8 @@ impl Backlog {
         }
     }
 
-    /// Each priority gets a quarter of the batch, so that none starves, and the rest goes to the
-    /// first. Within the batch, submissions are in the order of their arrival.
+    /// Fills a batch in two passes. Each priority first gets a quarter of it, so that none starves,
+    /// and the rest is filled in order of priority. The batch is then sorted by arrival.
     fn take_batch(&mut self, now: Timestamp) -> Vec<Submission> {
         let mut batch = Vec::new();
         let mut keys = 0;

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{connect::ValidatedConfig, protocol::Response};
 
-/// The submissions that are not sent yet, and all that keeps track of submissions.
+/// The unsent submissions, and the trackers that see each submission arrive.
 pub(super) struct Intake {
     pub(super) arrivals: mpsc::UnboundedReceiver<Submission>,
     pub(super) backlog: Backlog,
@@ -40,6 +40,7 @@ impl Intake {
             self.linger.record_arrival(submission.arrived_at);
             self.backlog.push(submission);
         } else {
+            // It releases a request that was never sent, so there is no lease.
             submission.respond(Ok(Response::Done(false)));
         }
     }

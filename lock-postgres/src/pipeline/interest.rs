@@ -2,6 +2,10 @@
 //!
 //! The server wakes every listening session for each notification in its database. So a process
 //! listens only while it has a waiter, or a lease that is not brief.
+//!
+//! A lease that is granted while the connection does not listen is *unwatched*. If it is still held
+//! after a second, the connection starts to listen, and the holders confirm their leases in case
+//! they have missed a revocation.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,7 +24,7 @@ pub(super) struct Interest {
     should_listen: bool,
     /// Until when there may be a waiter.
     waits_until: Timestamp,
-    /// The leases whose revocation may have been missed, each after the instant of its grant.
+    /// The leases whose revocation may have been missed, ordered by the time of their grant.
     unwatched: BTreeSet<(Timestamp, LeaseId)>,
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Otherwise, tasks that lock in a loop split into two alternating batches, each of which waits for
 //! its own WAL flush.
+//!
+//! The delay is at most a quarter of a round trip, and applies only if all callers of the batch
+//! before the last one came back that promptly.
 
 use std::time::Duration;
 
@@ -19,10 +22,11 @@ pub(super) struct Linger {
 
 #[derive(Clone, Copy, Default)]
 struct CompletedBatch {
+    /// When its response arrived.
     at: Timestamp,
     prompt_until: Timestamp,
     callers: usize,
-    /// How many operations have come from `at` to `prompt_until`.
+    /// How many operations have arrived between `at` and `prompt_until`.
     prompt: usize,
 }
 

@@ -1,4 +1,17 @@
 //! Passes the operations of all tasks to the one task that has the connection, in batches.
+//!
+//! [`Pipeline::call`] encodes an operation as a [`Submission`], sends it to the [`worker`], and
+//! awaits the response. The worker has one round trip in flight at a time, and relies on these
+//! parts:
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`intake`] | receives submissions, and keeps them in the [`backlog`] by priority |
+//! | [`linger`] | delays a batch briefly, so that more callers can join it |
+//! | [`unsent`] | skips the release of a request that was never sent |
+//! | [`activity`] | notices when the process is idle |
+//! | [`interest`] | decides when the connection listens for notifications |
+//! | [`server_state`] | follows the server's clock and pauses, and restores lost minimum holds |
 
 mod activity;
 mod backlog;
@@ -42,7 +55,7 @@ use crate::{
 /// any more. The task ends when this is dropped and all operations are sent.
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
-    holds: MinHoldTracker,
+    min_holds: MinHoldTracker,
     submissions: Mutex<Option<mpsc::UnboundedSender<Submission>>>,
 }
 
@@ -51,10 +64,10 @@ impl Pipeline {
     pub(crate) fn new(settings: ValidatedConfig) -> Self {
         let inbox = Inbox::new(&settings.dialer.runtime);
         let readiness = Readiness::new(settings.dialer.timeout.get());
-        let holds = MinHoldTracker::new(settings.dialer.runtime.clone());
+        let min_holds = MinHoldTracker::new(settings.dialer.runtime.clone());
         Self {
             shared: Arc::new(Shared { settings, inbox, readiness }),
-            holds,
+            min_holds,
             submissions: Mutex::new(None),
         }
     }
@@ -64,7 +77,7 @@ impl Pipeline {
     }
 
     pub(crate) fn server(&self) -> &str {
-        &self.shared.settings.dialer.server
+        &self.shared.settings.dialer.display_name
     }
 
     pub(crate) fn schema(&self) -> &LockSchema {
@@ -79,11 +92,11 @@ impl Pipeline {
         &self.shared.inbox
     }
 
-    pub(crate) const fn holds(&self) -> &MinHoldTracker {
-        &self.holds
+    pub(crate) const fn min_holds(&self) -> &MinHoldTracker {
+        &self.min_holds
     }
 
-    /// Connects now, and fails also if the listener is refused for a reason that lasts.
+    /// Connects now. A permanent error of the `listen_url` fails this too.
     pub(crate) async fn connect(&self) -> Result<()> {
         self.runtime().ready()?;
         let (caller, connected) = oneshot::channel();
@@ -91,7 +104,7 @@ impl Pipeline {
         unconstrained(connected).await.map_err(|_| stopped())??;
 
         let Some(listener) = &self.shared.settings.listener else { return Ok(()) };
-        let mut listening = self.inbox().listening.subscribe();
+        let mut listening = self.inbox().listen_result.subscribe();
         let attempt = async { listening.wait_for(Option::is_some).await.ok()?.clone() };
         let wait = listener.timeout.get() / 5;
         let deadline = self.runtime().now() + wait;
@@ -101,7 +114,7 @@ impl Pipeline {
             Err(error) if error.is_retryable() => {
                 let error = &error as &dyn std::error::Error;
                 observe::warn!(
-                    server = listener.server,
+                    server = listener.display_name,
                     error,
                     "waiters poll until listen_url works"
                 );
@@ -111,7 +124,8 @@ impl Pipeline {
         }
     }
 
-    /// Until there has been a connection, also after a pause: waits a limited time for one.
+    /// Waits a limited time for the first connection, or for the first after an idle period. `None`
+    /// if there has been one.
     pub(crate) fn first_connection(&self) -> Option<Connecting<'_>> {
         let readiness = &self.shared.readiness;
         if readiness.was_connected() {

@@ -1,10 +1,10 @@
-//! Reports the stages of a pause in the log and in metrics.
+//! Logs the pause of new locks after a failover, once per stage, and updates its metrics.
 
 use leasehold::observe;
 
 use crate::{connect::ValidatedConfig, pause::Pause};
 
-/// A pause goes through these from the last to the first.
+/// Ordered by severity. A pause begins with `AllWait`, and ends with `Over`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     #[default]
@@ -21,7 +21,7 @@ pub(super) struct PauseLog {
 impl PauseLog {
     /// Records what a reply has shown, and returns whether that is a new pause.
     pub(super) fn record(&mut self, pause: &Pause, settings: &ValidatedConfig) -> bool {
-        let server = &settings.dialer.server;
+        let server = &settings.dialer.display_name;
         let left = pause.left();
         let stage = match (pause.for_all.is_zero(), left.is_zero()) {
             (false, _) => Stage::AllWait,

@@ -1,6 +1,9 @@
-//! Remembers this process's minimum holds, so that it can restore those that a failover has lost.
+//! Remembers this process's minimum holds, so that it can restore those that a failover has lost. A
+//! job's mark is such a hold, and each host that sees one sets a copy of its own.
 //!
-//! A job's mark is such a hold, and each host that sees one sets a copy of its own.
+//! [`RecentHolds::record`] follows each hold through its grant, downgrades and release, and reads
+//! its terms back from the submission's JSON. When a reply shows a new quarantine,
+//! [`RecentHolds::take_due`] returns a `restore` operation for each hold.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -29,8 +32,8 @@ struct Hold {
     is_released: bool,
     #[serde(skip)]
     ends: Timestamp,
-    /// The end of the last quarantine in which the server has responded to its `restore`. Another
-    /// one would bring the hold back after a revocation.
+    /// The end of the last quarantine in which its `restore` got a response. It is not restored
+    /// twice in one quarantine, since that would undo a revocation.
     #[serde(skip)]
     settled_for: Option<u64>,
 }
@@ -43,20 +46,21 @@ struct Terms {
     holder: String,
 }
 
-/// What is read back from the JSON of a submission.
+/// The fields that are read back from a request's JSON.
 #[derive(Deserialize)]
-struct Sent {
+struct SentRequest {
     keys: Vec<String>,
     #[serde(flatten)]
     terms: Option<Terms>,
 }
 
-/// The same for a downgrade.
+/// The field that is read back from a downgrade's JSON.
 #[derive(Deserialize)]
-struct Downgrade {
+struct SentDowngrade {
     permits: Option<u32>,
 }
 
+/// The JSON of the operation `restore`.
 #[derive(Serialize)]
 struct Restore<'a> {
     op: &'static str,
@@ -80,11 +84,11 @@ impl RecentHolds {
         if !is_known && submission.hold.is_zero() {
             return;
         }
-        let read = || serde_json::from_str::<Sent>(&submission.json).ok();
+        let read = || serde_json::from_str::<SentRequest>(&submission.json).ok();
 
         match (submission.op, response) {
             (_, Response::Granted(granted)) if !is_known => {
-                let Some(Sent { keys, terms: Some(terms) }) = read() else { return };
+                let Some(SentRequest { keys, terms: Some(terms) }) = read() else { return };
                 let ends = (now + submission.hold).before(granted.age());
                 let hold = |key| Hold {
                     keys: [key],
@@ -129,7 +133,7 @@ impl RecentHolds {
         self.forget_ended(now);
         let all = self.holds.iter().flat_map(|(id, holds)| holds.iter().map(|hold| (*id, hold)));
         all.filter(|(_, hold)| hold.settled_for != Some(end))
-            .filter_map(|(id, hold)| submission(id, hold, hold.ends.since(now), now))
+            .filter_map(|(id, hold)| restore_submission(id, hold, hold.ends.since(now), now))
             .collect()
     }
 }
@@ -146,7 +150,7 @@ impl Hold {
         self.stored_at = reply.now;
         self.is_released |= submission.op == "release";
         if submission.op == "downgrade"
-            && let Ok(Downgrade { permits }) = serde_json::from_str(&submission.json)
+            && let Ok(SentDowngrade { permits }) = serde_json::from_str(&submission.json)
         {
             self.terms.lim = self.terms.lim.filter(|limit| *limit > 0);
             self.terms.permits = permits.unwrap_or(1);
@@ -154,7 +158,12 @@ impl Hold {
     }
 }
 
-fn submission(id: LeaseId, kept: &Hold, left: Duration, now: Timestamp) -> Option<Submission> {
+fn restore_submission(
+    id: LeaseId,
+    kept: &Hold,
+    left: Duration,
+    now: Timestamp,
+) -> Option<Submission> {
     let op = Op { id: Some(id), ..Op::named("restore") };
     let restore = Restore { op: op.op, id: id.expose_hex(), hold: micros(left), kept };
 

@@ -13,32 +13,35 @@ use crate::{
 /// The maximum number of keys per batch. Each takes a slot in the server's shared lock table.
 pub(super) const MAX_BATCH_KEYS: usize = 64;
 
-/// Who goes first if not all fit into a batch. So no crowd of waiters costs a holder its lease.
+/// The order in which operations get into a full batch, so that waiters can't delay renewals.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Priority {
     Renewal,
-    /// All else, also a waiter that was woken.
+    /// All other operations, including the request of a waiter that was woken.
     Usual,
     /// Joining a queue, polling, leaving it, and restoring a minimum hold.
     Waiting,
 }
 
+/// An encoded operation, with the fields that the worker needs without parsing its JSON.
 pub(super) struct Submission {
     pub(super) json: String,
     pub(super) op: &'static str,
     pub(super) id: Option<LeaseId>,
     pub(super) ttl: Option<u64>,
     pub(super) wait: Duration,
+    /// The minimum hold, or zero.
     pub(super) hold: Duration,
     pub(super) arrived_at: Timestamp,
     /// A submission that arrives later has a greater number.
     pub(super) number: u64,
     pub(super) priority: Priority,
+    /// How many keys it counts as in a batch. A listing fills a whole one.
     pub(super) keys: usize,
-    /// A try, or the first question of a waiter.
+    /// Whether it is a `try_acquire`, or the first request of a waiter.
     pub(super) is_new_request: bool,
     ignores_timeout: bool,
-    /// Whether its caller has gone on without the response.
+    /// Whether its caller was already given a timeout error.
     is_abandoned: bool,
     caller: Option<oneshot::Sender<Result<Response>>>,
 }
@@ -73,7 +76,7 @@ impl Submission {
         !self.is_abandoned && self.caller.as_ref().is_none_or(|caller| !caller.is_closed())
     }
 
-    /// Whether it tidies up after a request or a guard of this process that was dropped.
+    /// Whether it is the release for a dropped request or guard, for which no caller waits.
     pub(super) fn is_cleanup(&self) -> bool {
         matches!(self.op, "leave" | "release") && (self.ignores_timeout || self.caller.is_none())
     }

@@ -1,6 +1,9 @@
 //! Tracks requests that were never sent, so that their releases can be skipped.
 //!
-//! Under overload, those releases would crowd out all other work. An unknown id is always released.
+//! A caller that gives up on a request releases its id. Under overload, most of those requests
+//! never left the backlog, and their releases would crowd out all other work. So each new request
+//! has a count of its sends, and its release is dropped if that is zero. An unknown id is always
+//! released.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,8 +19,8 @@ const RETENTION_AFTER_WAIT: Duration = Duration::from_secs(90);
 /// Caps the tracking time of a request with a long or unlimited wait.
 const MAX_TRACKED_WAIT: Duration = Duration::from_secs(600);
 
-/// How often requests are forgotten. One that was given up is known for this long, since it gets a
-/// release for each key, and one for its place.
+/// How often expired requests are forgotten. A request is also kept this long after a skipped
+/// release, since more follow: one for each key, and one for its queue entry.
 const PRUNING_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -34,7 +37,7 @@ struct Request {
 }
 
 impl UnsentRequests {
-    /// Records a submission that has come, and says whether the server needs it.
+    /// Records a submission that has arrived, and returns whether it must be sent.
     pub(super) fn admit(&mut self, submission: &Submission) -> bool {
         if submission.arrived_at >= self.next_pruning {
             self.next_pruning = submission.arrived_at + PRUNING_INTERVAL;

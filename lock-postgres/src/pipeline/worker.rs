@@ -1,4 +1,8 @@
 //! The background task that owns the connection, sends batches and dispatches responses.
+//!
+//! While the process is active, `serve_until_idle` repeats these steps: wait for work, send the
+//! backlog in one round trip and pass on its responses, send a test message if the listener wants
+//! one, and sweep if that is due. An idle process sends nothing until its next submission.
 
 use std::{future::pending, ops::ControlFlow, sync::Arc, time::Duration};
 

@@ -1,7 +1,14 @@
-//! The schema that has the locks, and what SQL for the schema `leasehold` becomes in another one.
+//! The name of the schema that has the locks, and the rewriting of SQL for it.
 //!
-//! Another schema may be an application's own, with tables such as `claims` or `clients`. So every
-//! name that is installed there begins with `leasehold_`, except those of the fence's functions.
+//! All SQL is written for the schema `leasehold`. Another schema may be an application's own, with
+//! tables such as `claims` or `clients`, so each installed name gets a prefix there. Only the
+//! functions that users call keep their names. In the schema `app`, for example:
+//!
+//! | Written | Rewritten |
+//! |---|---|
+//! | `leasehold.claims` | `"app".leasehold_claims` |
+//! | `leasehold.fence` | `"app".fence` |
+//! | `nspname = 'leasehold'` | `nspname = 'app'` |
 
 use std::{fmt, sync::Arc};
 
@@ -62,7 +69,7 @@ impl LockSchema {
         }
     }
 
-    /// The same, with the schema before it.
+    /// The name of a part, qualified with this schema.
     pub(crate) fn qualified(&self, name: &str) -> String {
         format!("{self}.{}", self.part(name))
     }
@@ -99,6 +106,8 @@ impl LockSchema {
             let after = &sql[at + word.len()..];
 
             if word == DEFAULT && before.ends_with('\'') {
+                // In a string, the name is plain text if it stands alone. Otherwise the server
+                // parses it as an identifier, which needs quotes.
                 let is_bare = after.starts_with('\'') && !after.starts_with("'::regnamespace");
                 let name = if is_bare { self.0.to_string() } else { self.to_string() };
                 rewritten.pop();
