@@ -1,4 +1,8 @@
--- The queue of a key.
+-- The queue of a key, and the helpers that all operations share.
+--
+-- A *claim* is the row of one request on one key. Its token is also its place in the queue, so the
+-- open claims of a key, ordered by token, are its leases followed by its waiters. `advance` walks
+-- them in that order: it closes those that have ended, and offers the key to the waiters that fit.
 --
 -- In all files, the parameter `t` is the present instant, `k` a key, `o` an operation and `r` its
 -- result. Renaming them would drop their functions under running calls. `quarantine` is for how
@@ -15,7 +19,7 @@ $$ SELECT (date_part('epoch', span) * 1000000)::bigint $$;
 CREATE OR REPLACE FUNCTION leasehold.settings() RETURNS SETOF leasehold.meta LANGUAGE sql STABLE AS
 $$ SELECT * FROM leasehold.meta ORDER BY swept DESC LIMIT 1 $$;
 
--- How long a ticket, or an offer, lasts without a word from its client.
+-- How long a ticket or an offer lasts, unless its client calls again.
 CREATE OR REPLACE FUNCTION leasehold.patience() RETURNS bigint LANGUAGE sql IMMUTABLE AS
 $$ SELECT leasehold.micros('3 seconds') $$;
 
@@ -59,7 +63,8 @@ BEGIN
     END IF;
 END $$;
 
--- In the order of their tokens, so leases come before waiters.
+-- The open claims of a key, given the `low` and `older` from `locate`. They are in the order of
+-- their tokens, so leases come before waiters.
 CREATE OR REPLACE FUNCTION leasehold.open_claims(k text, bound bigint, below bigint[])
 RETURNS SETOF leasehold.claims LANGUAGE sql STABLE AS $$
     SELECT claim.* FROM unnest(below) AS wanted, LATERAL (SELECT * FROM leasehold.claims
@@ -132,7 +137,7 @@ BEGIN
     CLOSE scan;
 END $$;
 
--- For a lease that ends sooner than the first waiter behind it was told.
+-- Wakes the first waiter behind a lease that now ends sooner than that waiter was told.
 CREATE OR REPLACE FUNCTION leasehold.wake_first(k text, behind bigint) RETURNS text[]
 LANGUAGE sql AS $$
     SELECT ARRAY[leasehold.wake(client, id)] FROM leasehold.claims

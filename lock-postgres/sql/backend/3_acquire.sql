@@ -1,4 +1,11 @@
 -- Taking a key, and waiting for it.
+--
+-- `acquire` serves a try, the first request of a waiter, and each of its polls. It first advances
+-- the queue of each key, and notes what is in the way. Then one of these applies:
+-- - The id has a lease or an offer already, which is granted to it.
+-- - Nothing is in the way, so a new lease is stored.
+-- - The request waits, so it gets or keeps a place in the queue.
+-- - It does not wait, or its time is up, so it is refused and has no place.
 
 CREATE OR REPLACE FUNCTION leasehold.granted(token bigint, age bigint) RETURNS json
 LANGUAGE sql STABLE AS

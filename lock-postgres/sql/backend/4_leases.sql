@@ -1,4 +1,6 @@
--- Operations on a lease, and on all leases of a key.
+-- Operations on a lease (`release`, `extend`, `downgrade`, `resume`), on all leases of a key
+-- (`revoke`), and queries (`inspect`, `summary`, `list`). `apply` has already locked their keys.
+-- The short parameter names are explained in 2_queue.sql.
 
 -- Ends a lease or a wait, and remembers its id. Only the operation `release` keeps a minimum hold:
 -- with any other, no caller has got the grant.

@@ -1,4 +1,10 @@
 -- Noticing that leases may have been lost, and the quarantine that follows.
+--
+-- 1. Each batch compares the server's `origin` with the stored one, which is cheap.
+-- 2. If they differ, `begin_quarantine` asks `cause_of_loss` whether a failover or a restore
+--    explains that. If so, no lease is granted for `failover_wait`.
+-- 3. After that, `wait_out_ttl` still refuses each request until its own TTL has passed.
+-- 4. During the quarantine, clients bring back their lost minimum holds with `restore_hold`.
 
 -- Names this run of the server and this copy of the table. Nothing is lost while it is the same.
 CREATE OR REPLACE FUNCTION leasehold.origin() RETURNS text LANGUAGE sql STABLE AS $$
