@@ -22,20 +22,20 @@ pub(crate) struct Epoch {
     /// Whether this process has left the epoch, so that its connections must be replaced.
     has_ended: AtomicBool,
     /// The Redis key that stores the epoch's state.
-    state_key: Mutex<String>,
+    epoch_key: Mutex<String>,
 }
 
 impl Epoch {
     /// Creates an epoch, which counts as closed until a heartbeat reports that it is open.
     pub(crate) fn new(number: u64, id: &str) -> Self {
         let head = format!("{MAGIC} {NO_EXTRAS} {id}");
-        let state_key = Mutex::default();
+        let epoch_key = Mutex::default();
         Self {
             number,
             head,
             closed_until: AtomicU64::new(1),
             has_ended: AtomicBool::new(false),
-            state_key,
+            epoch_key,
         }
     }
 
@@ -57,8 +57,8 @@ impl Epoch {
         &self.head
     }
 
-    pub(super) fn state_key(&self) -> String {
-        self.state_key.lock().clone()
+    pub(super) fn epoch_key(&self) -> String {
+        self.epoch_key.lock().clone()
     }
 
     pub(super) fn is_tracked(&self) -> bool {
@@ -75,14 +75,14 @@ impl Epoch {
     }
 
     /// Stores the quarantine's end and the Redis key from the latest heartbeat.
-    pub(crate) fn update(&self, closed_until: u64, state_key: &str) {
-        state_key.clone_into(&mut self.state_key.lock());
+    pub(crate) fn update(&self, closed_until: u64, epoch_key: &str) {
+        epoch_key.clone_into(&mut self.epoch_key.lock());
         self.closed_until.store(closed_until, Ordering::Release);
     }
 
     /// Stores the Redis key that the first heartbeat would use.
-    pub(crate) fn set_state_key(&self, state_key: String) {
-        *self.state_key.lock() = state_key;
+    pub(crate) fn set_epoch_key(&self, epoch_key: String) {
+        *self.epoch_key.lock() = epoch_key;
     }
 
     pub(crate) fn end(&self) {

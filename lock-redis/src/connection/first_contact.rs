@@ -1,8 +1,8 @@
-//! Tracks whether a new backend's server responds promptly, in which case the first call waits for
-//! the connection.
+//! Decides how long the first call of a lazy backend waits for its connection.
 //!
-//! With TLS, the first reply takes four round trips. Until then, a distant server differs from a
-//! slow or silent one in that each step of the connection setup completes in time.
+//! A distant server is worth the wait, and a slow or silent one is not. With TLS, the first reply
+//! takes four round trips. Until then, a distant server shows itself by completing each step of the
+//! connection setup in time, and each such step extends the wait.
 
 use std::{future::poll_fn, pin::Pin, time::Duration};
 

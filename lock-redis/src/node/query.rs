@@ -1,4 +1,8 @@
 //! Decides whether the server may have lacked leases when it ran a query.
+//!
+//! During a quarantine, the server may not have its lost leases back yet, so a query could report a
+//! held key as free. Each query therefore returns the stored state of the epoch too. A response
+//! that depends on missing leases counts only if that [`EpochState`] was open.
 
 use std::time::Duration;
 
@@ -78,7 +82,8 @@ impl Link {
         }
     }
 
-    /// Parses the value that `store_epoch` in `scripts/heartbeat/epoch.lua` writes, or an operator.
+    /// Parses the stored state of the epoch. `store_epoch` in `scripts/heartbeat/epoch.lua` writes
+    /// it as `<id> <start> <closed until>`, where 0 means open. An operator may set it to `open`.
     fn parse_state(&self, stored: &str, now: u64, awaited_until: u64) -> EpochState {
         let epoch = self.epoch();
         // A process that only sends queries leaves the epoch closed when its own quarantine is

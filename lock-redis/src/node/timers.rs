@@ -1,4 +1,8 @@
-//! Runs the recovery timers, which fire between heartbeats.
+//! The loops that do recovery's work between heartbeats.
+//!
+//! [`run_timer`] writes the manifest or asks the majority when `recovery/decisions/timers.rs` says
+//! so. [`keep_confirmed`] sends extra heartbeats while only the replicas confirm the primary. Both
+//! return `None` when their node is dropped.
 
 use std::sync::Weak;
 

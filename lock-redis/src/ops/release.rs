@@ -1,4 +1,8 @@
 //! One release. It runs in its caller's future, whose first poll adds it to the connection's queue.
+//!
+//! It records the release in the lease table, sends it, and interprets the reply. After a retry, a
+//! lease that is already gone may have been ended by the first attempt, and then still counts as
+//! released.
 
 use std::pin::pin;
 
@@ -30,6 +34,7 @@ impl Core {
         // Record the release before it is sent, so that no new epoch reclaims the lease as held.
         let Releasing { empties_manifest, deletes, is_tracked } =
             self.process.releasing(id, key, kind);
+        // Another process may track this lease, and must be kept from reclaiming it.
         let may_be_foreign = !is_tracked && self.process.tracks_leases();
         let kind = if may_be_foreign && kind == ReleaseKind::Plain {
             ReleaseKind::Untracked

@@ -1,4 +1,5 @@
-//! The preflight of a quorum: each server, and their combination.
+//! The preflight of a quorum. It merges the findings of its nodes, and checks that enough of them
+//! respond, and that no two are the same server.
 
 use leasehold::Result;
 

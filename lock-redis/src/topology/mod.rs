@@ -1,5 +1,10 @@
 //! Finds the server that owns a key: a standalone one, the primary that Sentinels name, or a
 //! Cluster's primary.
+//!
+//! [`Nodes`] is the entry point, and [`route`] sends an operation to its server. [`sentinel`]
+//! follows Sentinels. The other modules follow a Cluster: [`cluster`] has its state, [`discovery`]
+//! updates the map in [`slots`] from the nodes' [`report`]s, [`asking`] fetches those, and
+//! [`shard`] confirms a primary.
 
 mod asking;
 mod cluster;

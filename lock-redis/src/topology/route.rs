@@ -1,4 +1,8 @@
 //! The retry loop that follows an operation's key from server to server.
+//!
+//! It has two levels. On one server, [`RetryState`] decides whether to try the next connection.
+//! When that gives up, a Cluster may have moved the key: `InCluster::follow` then picks the server
+//! again, and the retries start over.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -55,8 +59,9 @@ impl Nodes {
 
             loop {
                 let node = route.node();
-                let lane = route.node().lane_of(key);
-                let failed = 'sent: {
+                let lane = node.lane_of(key);
+                // `Ok` means another attempt on this server.
+                let retry = 'sent: {
                     let link = match node.try_link(lane) {
                         Some(link) => link,
                         None => match retries.link(node, lane).await {
@@ -82,7 +87,7 @@ impl Nodes {
 
                 // An error here ends the retries on this server. In a Cluster, another one may own
                 // the key.
-                if let Err(error) = failed {
+                if let Err(error) = retry {
                     let Route::Cluster(in_cluster) = &mut route else { return Err(error) };
                     in_cluster.follow(error, retry_policy).await?;
                     retries = RetryState::begin(route.node(), retry_policy);

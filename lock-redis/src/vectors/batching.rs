@@ -1,4 +1,4 @@
-//! Operations in one group get the same responses as one after the other.
+//! A property test: operations in one group get the same responses as when sent one by one.
 
 use futures::future::join_all;
 use leasehold::Ttl;

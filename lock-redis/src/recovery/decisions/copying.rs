@@ -1,4 +1,7 @@
 //! Fetches the manifest pieces and revocations that this process's copy of the registry lacks.
+//!
+//! A heartbeat returns only the heads of the other processes' manifests. Their pieces, which list
+//! the leases, are read separately with `pieces.lua`.
 
 use leasehold::{LeaseId, Result};
 use redis::Value;
@@ -38,7 +41,7 @@ pub(crate) fn record_response(
     value: &Value,
 ) -> Result<bool> {
     let read = reply::pieces(value)?;
-    let any = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());
+    let has_pieces = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());
     for (name, (manifest, first, pieces)) in names.iter().zip(read.manifests) {
         cx.server.copies.add(name, manifest, first, pieces);
     }
@@ -59,5 +62,5 @@ pub(crate) fn record_response(
 
     cx.server.revoked.last_on_server.clone_from(&read.last_revocation);
     cx.server.revoked.last_read = read.last_revocation;
-    Ok(any)
+    Ok(has_pieces)
 }

@@ -1,8 +1,14 @@
-//! A process that holds nothing sends no heartbeats to a server without replicas.
+//! The regular check of a process that holds nothing, on a server without replicas.
 //!
-//! It has no registry entry until its next acquire. It only reads the other processes' entries and
-//! manifests, so that it can still restore them after a data loss. That takes several round trips,
-//! which a first lock does not wait for.
+//! Such a process has no registry entry, and needs no heartbeat. It only reads the other processes'
+//! entries and manifests, so that it can still restore them after a data loss. A first lock does
+//! not wait for these reads. Each step returns the next [`IdlePart`], and is skipped unless it is
+//! due:
+//!
+//! ```text
+//! Registry ──> Epoch ──> Manifests ──> Done
+//!     └──────────┴───────────┴───────> Report, a full heartbeat, if anything is unexpected
+//! ```
 
 use std::time::Duration;
 
@@ -122,7 +128,7 @@ impl IdleRead {
     fn read_manifests(self, cx: &mut Context<'_>) -> IdlePart {
         let names = self.names();
         match names.len() {
-            0 => self.keep(cx),
+            0 => self.finish(cx),
             1..=MAX_IDLE_READS => IdlePart::Manifests(copying::request(cx, &names), self),
             _ => heartbeat(cx),
         }
@@ -134,7 +140,7 @@ impl IdleRead {
         response: Result<Value>,
     ) -> IdlePart {
         match response.and_then(|response| copying::record_response(cx, &self.names(), &response)) {
-            Ok(_) => self.keep(cx),
+            Ok(_) => self.finish(cx),
             Err(_) => heartbeat(cx),
         }
     }
@@ -144,7 +150,7 @@ impl IdleRead {
     }
 
     /// Stores the results as the new copy of the registry.
-    fn keep(self, cx: &mut Context<'_>) -> IdlePart {
+    fn finish(self, cx: &mut Context<'_>) -> IdlePart {
         if let Some(others) = self.others {
             let entries = others.into_iter().map(|(name, ends)| {
                 let manifest = cx.server.copies.manifest(&name).to_owned();

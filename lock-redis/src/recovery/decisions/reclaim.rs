@@ -1,5 +1,12 @@
 //! Reclaims the leases and releases of this process: stores them again on a server that may have
 //! lost them, or to which their slots have moved.
+//!
+//! A *claim* is a lease on one key. They are sent to `reclaim.lua` in two stages:
+//!
+//! 1. [`own`]: held leases, minimum holds and unacknowledged releases. The quarantine waits for
+//!    these.
+//! 2. [`releases`]: recently acknowledged releases, so that a server with old data does not keep
+//!    their keys locked. These can wait until the epoch is settled.
 
 use std::iter;
 

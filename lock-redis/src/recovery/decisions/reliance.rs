@@ -1,5 +1,14 @@
-//! The checks of an operation. A holder relies on a lease only if this process is registered until
-//! its end, if the manifest names it in time, and if the server is still the primary.
+//! Decides what must happen before an operation is sent, and before a holder relies on its lease.
+//!
+//! A holder may rely on a lease only if:
+//!
+//! 1. This process is in the registry until the lease ends.
+//! 2. The manifest lists the lease in time, if it has to.
+//! 3. The server is confirmed to be still the primary.
+//!
+//! [`need`] names what is missing before an operation. [`granted`], [`queued`] and [`renewed`]
+//! check a response, and return a [`Reliance`] if one of the three is missing.
+//! `rounds/operation.rs` then sends the heartbeat or asks the majority, as that `Reliance` directs.
 
 use std::time::Duration;
 

@@ -1,4 +1,11 @@
-//! Selects the steps of a report, from the announcement to the final heartbeat.
+//! Selects the steps of a *report*, which brings a server up to date with this process's leases.
+//!
+//! Usually that is a single heartbeat. If the server may lack leases, the steps are these, and each
+//! is skipped if it has nothing to do, except the last:
+//!
+//! ```text
+//! Announcement ──> Revocations ──> Leases ──> Settlement
+//! ```
 
 use leasehold::Result;
 

@@ -4,14 +4,19 @@ use std::time::Duration;
 
 use crate::{args::micros, scripts::constants};
 
+/// All that a server needs to store a lease on one key again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
+    /// The Redis key of the record.
     pub(crate) key: String,
-    /// The lease's id, minimum hold and holder.
+    /// The lease's id, minimum hold and holder, as the record stores them.
     pub(crate) holder: String,
     pub(crate) token: u64,
+    /// The time until the lease expires.
     pub(crate) left: Duration,
+    /// The time since it was granted.
     pub(crate) age: Duration,
+    /// The mode and permits, as encoded by `args::mode`.
     pub(crate) mode: String,
 }
 

@@ -1,5 +1,8 @@
 //! The latest releases that were acknowledged, which are reclaimed on a server that may have lost
 //! them.
+//!
+//! A server that restarts from older data may have a lease again that was released since. Replaying
+//! the release frees its key at once, instead of at its expiry.
 
 use std::{collections::HashMap, ops::Range, time::Duration};
 
@@ -29,13 +32,17 @@ pub(super) struct RecentReleases {
 struct KeyRelease {
     /// The range of the record's Redis key in `text`.
     record: Range<usize>,
+    /// The range of the lease's id, minimum hold and holder in `text`.
     claim: Range<usize>,
     shard: usize,
     token: u64,
     mode_and_permits: (Mode, u32),
+    /// When the lease began.
     since: Timestamp,
+    /// See [`Lease::recorded`].
     recorded: Option<Timestamp>,
     hold_ends: Timestamp,
+    /// When it would have ended without the release.
     until: Timestamp,
 }
 

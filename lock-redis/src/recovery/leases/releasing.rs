@@ -1,5 +1,9 @@
 //! Records releases in the lease table. A server that has lost a release would keep its key locked,
 //! so releases are reclaimed too.
+//!
+//! `releasing` runs before a release is sent, and `released` with its response. The keys of a lease
+//! are released one by one, and [`Keys`] is a bit set of them. A lease leaves the table when all
+//! are acknowledged and its minimum hold is over.
 
 use std::{collections::hash_map::Entry, sync::Arc, time::Duration};
 

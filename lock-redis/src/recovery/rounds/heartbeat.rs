@@ -1,4 +1,8 @@
 //! The periodic heartbeat, and the deferred work that runs with it.
+//!
+//! After it has renewed the registry entry, the round reclaims the leases of absent processes,
+//! replays recent releases, and completes its copies of the other manifests. The cheap epoch check
+//! between heartbeats is here too.
 
 use std::pin::pin;
 

@@ -1,4 +1,8 @@
 //! This process's view of a server's current epoch, and of its recovery progress.
+//!
+//! A [`KnownEpoch`] combines two independent things. Its [`EpochStatus`] is the server's side:
+//! whether the quarantine has ended, and for whom it waits. Its [`Phase`] is this process's side:
+//! how far it has come with reclaiming its own leases.
 
 use std::time::Duration;
 

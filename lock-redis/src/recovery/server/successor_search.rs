@@ -1,4 +1,7 @@
 //! Decides when to check whether a replica that has left has taken over the primary's address.
+//!
+//! A search is a new connection to that address (`node/successor.rs`). It runs while the primary
+//! has fewer replicas than it had before: often at first, then less often, and for an hour at most.
 
 use std::time::Duration;
 
@@ -18,6 +21,7 @@ pub(crate) struct SuccessorSearch {
     expected: usize,
     /// When a replica last left.
     left: Timestamp,
+    /// When the last search began.
     searched: Timestamp,
 }
 

@@ -1,4 +1,5 @@
-//! The connection to one Sentinel, which is kept until it fails.
+//! The connection to one Sentinel. It is opened by the first query, shared by concurrent ones, and
+//! kept until a query fails.
 
 use std::sync::Arc;
 
