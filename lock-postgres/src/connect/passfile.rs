@@ -2,8 +2,17 @@
 
 use std::{fs, path::Path};
 
-/// To libpq, its default socket is `localhost`. Which of these that is depends on its build.
+/// The default socket directories of libpq's builds. A line for `localhost` also matches them.
 const DEFAULT_SOCKETS: [&str; 3] = ["/var/run/postgresql", "/run/postgresql", "/tmp"];
+
+/// The fields that a line must match.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted<'a> {
+    pub(super) host: &'a str,
+    pub(super) port: &'a str,
+    pub(super) database: &'a str,
+    pub(super) user: &'a str,
+}
 
 /// Whether only its owner can use a file. libpq reads no other password file.
 pub(crate) fn is_private(file: &Path) -> bool {
@@ -19,12 +28,12 @@ pub(crate) fn is_private(file: &Path) -> bool {
 ///
 /// # Errors
 /// A sentence that says why the file has none.
-pub(super) fn password(file: &Path, wanted: [&str; 4]) -> Result<Vec<u8>, String> {
+pub(super) fn password(file: &Path, wanted: Wanted<'_>) -> Result<Vec<u8>, String> {
     let name = file.display();
     let content = leasehold::setting::read_file(file)
         .map_err(|error| format!("can't read {name}: {error}"))?;
 
-    let login = wanted.join(":");
+    let login = [wanted.host, wanted.port, wanted.database, wanted.user].join(":");
     match password_in(&content, wanted) {
         Some(password) if password.is_empty() => {
             Err(format!("{name} has an empty one for {login}"))
@@ -35,7 +44,8 @@ pub(super) fn password(file: &Path, wanted: [&str; 4]) -> Result<Vec<u8>, String
 }
 
 /// The password in the first line that matches. Unlike libpq, this skips a byte-order mark.
-fn password_in(content: &[u8], [host, port, database, user]: [&str; 4]) -> Option<Vec<u8>> {
+fn password_in(content: &[u8], wanted: Wanted<'_>) -> Option<Vec<u8>> {
+    let Wanted { host, port, database, user } = wanted;
     let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
     let alias = if DEFAULT_SOCKETS.contains(&host) { "localhost" } else { host };
 
@@ -72,10 +82,11 @@ fn unescaped_field(line: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::password_in;
+    use super::{Wanted, password_in};
 
     fn find(file: &str, host: &str, user: &str) -> Option<String> {
-        let password = password_in(file.as_bytes(), [host, "5432", "shop", user])?;
+        let wanted = Wanted { host, port: "5432", database: "shop", user };
+        let password = password_in(file.as_bytes(), wanted)?;
         Some(String::from_utf8(password).unwrap())
     }
 
