@@ -18,15 +18,15 @@ thread_local! {
 /// A report counts for one poll, so repeat it whenever the operation is pending.
 #[inline]
 pub fn report_reconnect(end: Timestamp) {
-    REPORT.set(Some(end));
+    REPORT.set(REPORT.get().max(Some(end)));
 }
 
-/// Discards this thread's last report, and returns whether there was one.
+/// Discards this thread's reports, and returns whether there was one.
 pub(super) fn discard_report() -> bool {
     REPORT.take().is_some()
 }
 
-/// This thread's last report. It stays in place for the timeouts further out.
+/// The latest end that this thread's reports name. It stays in place for the timeouts further out.
 pub(super) fn reported_end() -> Option<Timestamp> {
     REPORT.get()
 }

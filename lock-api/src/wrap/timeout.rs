@@ -55,7 +55,8 @@ impl<B: LockBackend> Timeout<B> {
         future: impl Future<Output = Result<T>> + Send,
     ) -> Result<T> {
         let timeout = (deadline + self.timeout).since(self.now());
-        let bounded = self.runtime().response_timeout(timeout, self.timeout, future);
+        let bounded =
+            self.runtime().response_timeout(timeout, self.timeout, future).including_reconnects();
         bounded.await.unwrap_or_else(|| Err(Error::no_answer(operation, self.timeout)))
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold::{
     Effect, ErrorKind, Guard, LockBackend as _, LockKey, Locker, Result,
-    wrap::{Prefix, Timeout},
+    wrap::{Prefix, QuorumBackend, Timeout},
 };
 use leasehold_postgres::{Credentials, PostgresConfig};
 use leasehold_test_servers::Relay;
@@ -165,8 +165,8 @@ async fn concurrent_tries_outlast_a_slow_reconnect() {
 #[tokio::test]
 async fn wrapped_try_outlasts_a_slow_reconnect() {
     let client = Client::idle(&Database::new()).await;
-    let prefixed = Prefix::new(client.process.backend.clone(), "shop:").unwrap();
-    let locker = Locker::new(Timeout::new(prefixed, SECOND).unwrap());
+    let prefixed = |prefix| Prefix::new(client.process.backend.clone(), prefix).unwrap();
+    let locker = Locker::new(QuorumBackend::all(["old:", "new:"].map(prefixed)).unwrap());
     client.may_connect.send_replace(false);
 
     let tried = client.try_with_reset(&locker, Duration::ZERO).await;
@@ -175,6 +175,17 @@ async fn wrapped_try_outlasts_a_slow_reconnect() {
 
     client.may_connect.send_replace(true);
     let _guard = expect_guard(tried).await;
+}
+
+#[tokio::test]
+async fn timeout_wrapper_keeps_its_limit_during_a_reconnect() {
+    let client = Client::idle(&Database::new()).await;
+    let limited = Timeout::new(client.process.backend.clone(), SECOND / 2).unwrap();
+    client.may_connect.send_replace(false);
+
+    let tried = client.try_with_reset(&Locker::new(limited), Duration::ZERO).await;
+    client.wait_for_reconnect_to_hang().await;
+    client.assert_time_out_after(SECOND / 2, vec![tried]).await;
 }
 
 /// The process's thread reads no socket between the close and the try.

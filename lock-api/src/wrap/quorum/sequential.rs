@@ -13,7 +13,6 @@ use super::{
 use crate::{
     Effect, Error, ErrorKind, Extension, FencingToken, LockBackend, Result, Timestamp,
     backend::{AcquireRequest, Grant, TryAcquire},
-    time::timeout,
 };
 
 impl QuorumBackend {
@@ -98,7 +97,8 @@ impl Quorum {
         let vote = Arc::clone(&ballot.vote);
         let Some(deadline) = deadline else {
             let limit = node_timeout(ballot.ttl);
-            let tried = timeout(self.runtime.clock(), limit, node.vote(vote, ballot.ttl)).await;
+            let tried =
+                self.runtime.response_timeout(limit, limit, node.vote(vote, ballot.ttl)).await;
             return tried.unwrap_or_else(|| Err(Error::no_answer("acquire", limit)));
         };
 
