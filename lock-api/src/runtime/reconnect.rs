@@ -30,3 +30,18 @@ pub(super) fn discard_report() -> bool {
 pub(super) fn reported_end() -> Option<Timestamp> {
     REPORT.get()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn old_report_of_one_backend_does_not_hide_that_of_another() {
+        let later = Timestamp::ORIGIN + Duration::from_secs(1);
+        report_reconnect(later);
+        report_reconnect(Timestamp::ORIGIN);
+        assert_eq!(reported_end(), Some(later));
+    }
+}

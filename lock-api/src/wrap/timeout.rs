@@ -36,7 +36,8 @@ impl<B: LockBackend> Timeout<B> {
     /// Wraps `inner`, and limits each operation to `timeout`.
     ///
     /// For a waiting acquire, the timeout starts at its deadline. A caller that polls late is given
-    /// the timeout once more.
+    /// the timeout once more. The limit does not include a locker's wait for the
+    /// [first connection](LockBackend::first_connection).
     ///
     /// # Errors
     ///
