@@ -171,7 +171,8 @@ async fn wrapped_try_outlasts_a_slow_reconnect() {
 
     let tried = client.try_with_reset(&locker, Duration::ZERO).await;
     client.wait_for_reconnect_to_hang().await;
-    client.pass(SECOND * 3 / 2).await;
+    // The allowance is a second here, and a node then has half a second to respond.
+    client.pass(SECOND * 5 / 4).await;
 
     client.may_connect.send_replace(true);
     let _guard = expect_guard(tried).await;
