@@ -65,5 +65,7 @@ fn small_fleets_cost_no_more_than_with_the_last_release() {
 #[test]
 #[ignore = "in `./test load versions`: it needs the last release, and an idle machine"]
 fn large_fleet_costs_no_more_than_with_the_last_release() {
-    assert_costs_no_more(&[Load { processes: 300, interval_ms: 30_000, hold_ms: 500, count: 1 }]);
+    for hold_ms in [500, 12_000] {
+        assert_costs_no_more(&[Load { processes: 300, interval_ms: 30_000, hold_ms, count: 1 }]);
+    }
 }
