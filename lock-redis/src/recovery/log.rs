@@ -1,4 +1,5 @@
-//! The log events and metrics of recovery.
+//! Writes the log messages and metrics of recovery. Decisions run under a mutex, so they only
+//! collect [`Log`] events, which `Session::with` passes to [`write()`] afterwards.
 
 use leasehold::{Holder, observe};
 use redis::ConnectionAddr;
@@ -12,25 +13,30 @@ use crate::{
 pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace: &Keyspace) {
     let server = address.to_string();
     match log {
-        Log::Closed { left, awaited } => {
+        Log::QuarantineBegan { left, awaited_sample } => {
             observe::backend::quarantine(left);
             observe::info!(
                 server,
-                names = names(&awaited),
+                names = names(&awaited_sample),
                 ?left,
                 "the server restarted, was flushed, or is used for the first time: it is in quarantine, and grants no new locks while holders reclaim theirs"
             );
         }
-        Log::StillClosed(left) => observe::backend::quarantine_left(left),
-        Log::Opened { reclaimed: restated, took } => {
+        Log::QuarantineContinues { left } => observe::backend::quarantine_left(left),
+        Log::QuarantineEnded { reclaimed, took } => {
             observe::backend::quarantine_over();
-            observe::info!(server, restated, ?took, "the server grants new locks again");
+            observe::info!(
+                server,
+                restated = reclaimed,
+                ?took,
+                "the server grants new locks again"
+            );
         }
-        Log::Awaits { awaited, sample, left } => {
+        Log::QuarantineProlonged { left, awaited_count, awaited_sample } => {
             observe::warn!(
                 server,
-                awaited,
-                names = names(&sample),
+                awaited = awaited_count,
+                names = names(&awaited_sample),
                 ?left,
                 "new locks wait for processes that may hold some and are not back. A process \
                  avoids this pause if it releases its locks and exits normally. Ending this \
@@ -38,28 +44,28 @@ pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace:
                 end_quarantine_command(address, database, keyspace)
             );
         }
-        Log::NotReclaimed(record) => observe::warn!(
+        Log::ReclaimRejected { record } => observe::warn!(
             record,
             "a lease can't be reclaimed: its key was granted again, or revoked"
         ),
-        Log::Missed => observe::warn!(
+        Log::ReclaimWasLate => observe::warn!(
             "a lease is lost: it was missing from the server for a while, so another process may \
              have held its key"
         ),
         Log::ReclaimedForAbsent { process, leases } => {
             observe::info!(server, %process, leases, "reclaimed for an absent process");
         }
-        Log::NotReclaimedForAbsent { error, is_persistent } => {
+        Log::ReclaimForAbsentFailed(error) => {
             let error = &error as &dyn std::error::Error;
-            if is_persistent {
-                observe::warn!(
-                    server,
-                    error,
-                    "new locks wait: the leases of an absent process can't be reclaimed, so the quarantine lasts until this error is fixed or they expire"
-                );
-            } else {
-                observe::debug!(server, error, "can't reclaim for an absent process");
-            }
+            observe::debug!(server, error, "can't reclaim for an absent process");
+        }
+        Log::ReclaimForAbsentKeepsFailing(error) => {
+            let error = &error as &dyn std::error::Error;
+            observe::warn!(
+                server,
+                error,
+                "new locks wait: the leases of an absent process can't be reclaimed, so the quarantine lasts until this error is fixed or they expire"
+            );
         }
     }
 }
@@ -79,6 +85,7 @@ fn end_quarantine_command(address: &ConnectionAddr, database: i64, keyspace: &Ke
         socket => format!("-s {}", shell_quote(&socket.to_string())),
     };
 
+    // In a Cluster, `redis-cli` must follow redirections.
     if keyspace.is_on_node() {
         options += " -c";
     }

@@ -1,4 +1,7 @@
-//! The trait for querying the voters of a failover: the Sentinels, or a Cluster's primaries.
+//! [`Majority`], through which recovery asks whether a server is still the primary.
+//!
+//! The *voters* are those who decide a failover: the Sentinels, or a Cluster's primaries. A
+//! replaced primary may not know of its failover, but most voters do.
 
 use std::fmt;
 
@@ -11,30 +14,31 @@ use crate::connection::Address;
 /// The voters of a failover. The default methods suit a single address, which has none.
 #[async_trait]
 pub(crate) trait Majority: Send + Sync {
+    /// Who the voters are.
     fn setup(&self) -> Setup {
         Setup::Address
     }
 
-    /// Asks whether most voters still name this primary. If they name another one, `address` is
-    /// updated.
+    /// Asks whether most voters still name this primary. If they name another one, `address`, which
+    /// new connections use, is updated.
     async fn confirm(&self, _primary: &ConnectionAddr, _address: &Address) -> Option<Confirmation> {
         None
     }
 
     /// Whether the voters can elect a successor that does not wait for earlier confirmations to
-    /// expire.
+    /// expire. A confirmation then covers only the grants that arrive shortly after it.
     fn has_short_window(&self) -> bool {
         false
     }
 
-    /// False if this primary may be known to a minority only. That can be so with Sentinels, whose
-    /// votes for a failover change none of their responses.
+    /// False if possibly only a minority names this server as the primary. That happens with
+    /// Sentinels, since one that has voted for a failover still responds with the old primary.
     fn has_named(&self, _primary: &ConnectionAddr) -> bool {
         true
     }
 
-    /// The number of replicas that the voters know, if they track it. Fewer replicas can't confirm
-    /// a primary, since the missing one may have taken over.
+    /// How many replicas the voters know of, or 0 if they don't track that. The primary's own
+    /// replicas confirm it only if there are as many, since a missing one may have taken over.
     fn replicas(&self) -> usize {
         0
     }

@@ -15,22 +15,22 @@ use super::{
     copying, heartbeat,
     heartbeat_payload::{Heartbeat, Reason},
     notice::Log,
-    reclaim::{self, CLAIMS_PER_SCRIPT, Reclaims, SCRIPT_WINDOW},
+    reclaim::{self, CLAIMS_PER_SCRIPT, MAX_SCRIPTS_IN_FLIGHT, Reclaims},
 };
 use crate::recovery::{
-    leases::{Claim, Claimed},
-    manifest::AttemptGuard,
+    leases::{Claim, ClaimState},
+    manifest::{AttemptGuard, Completed},
     server::{Server, decode_holder},
 };
 
 /// How many leases are reclaimed between two heartbeats. The operations of this process wait behind
 /// them.
-const RECLAIM_BATCH_SIZE: usize = 4 * CLAIMS_PER_SCRIPT;
+const SLICE_SIZE: usize = 4 * CLAIMS_PER_SCRIPT;
 /// The number of consecutive failed attempts after which a warning is logged.
 const FAILURES_BEFORE_WARNING: u32 = 3;
 
-/// One attempt to reclaim the leases of absent processes. Its methods return the next step, or
-/// `None` when it has ended.
+/// One attempt to reclaim the leases of absent processes. Its public methods return the next step,
+/// or `None` when it has ended.
 pub(crate) struct AbsentReclaim {
     /// Keeps other rounds from starting an attempt until it is dropped.
     _guard: AttemptGuard,
@@ -41,11 +41,12 @@ pub(crate) struct AbsentReclaim {
 }
 
 pub(crate) enum AbsentReclaimStep {
-    /// Reads the manifests of the processes that the server has named.
-    Manifests(Call<Vec<String>>),
-    Slice(Vec<Claim>),
-    /// Reports the progress to the server.
-    Progress(Call<Box<Heartbeat>>),
+    /// Reads the manifests of these processes, which the server has named.
+    ReadManifests(Call<Vec<String>>),
+    /// Reclaims these claims, with the [`scripts`] for them.
+    ReclaimSlice(Vec<Claim>),
+    /// Reports the progress to the server, which otherwise assigns the work to another process.
+    ReportProgress(Call<Box<Heartbeat>>),
 }
 
 impl AbsentReclaim {
@@ -58,19 +59,21 @@ impl AbsentReclaim {
     pub(crate) fn next_step(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
         let names = cx.server.absent.unread();
         if cx.is_current() && !names.is_empty() {
-            return Some(AbsentReclaimStep::Manifests((copying::request(cx, &names), names)));
+            return Some(read_manifests(cx, names));
         }
         self.next_slice(cx)
     }
 
+    /// Records the response to a read of manifests, and reads again until no more pieces come.
     pub(crate) fn record_manifests(
         &mut self,
         cx: &mut Context<'_>,
         names: Vec<String>,
         value: &Value,
     ) -> Result<Option<AbsentReclaimStep>> {
-        if copying::record_response(cx, &names, value)? {
-            return Ok(Some(AbsentReclaimStep::Manifests((copying::request(cx, &names), names))));
+        let has_got_pieces = copying::record_response(cx, &names, value)?;
+        if has_got_pieces {
+            return Ok(Some(read_manifests(cx, names)));
         }
         Ok(self.next_slice(cx))
     }
@@ -81,11 +84,12 @@ impl AbsentReclaim {
         }
 
         let Server { absent, copies, revoked, epoch, .. } = &mut *cx.server;
-        let slice = absent.next_slice(RECLAIM_BATCH_SIZE, copies, revoked, epoch.status.at);
+        let server_time = epoch.status.responded_at.unwrap_or_default();
+        let slice = absent.next_slice(SLICE_SIZE, copies, revoked, server_time);
         if slice.is_empty() {
-            return self.progress(cx).or_else(|| self.end(cx));
+            return self.finish_slice(cx).or_else(|| self.end(cx));
         }
-        Some(AbsentReclaimStep::Slice(slice))
+        Some(AbsentReclaimStep::ReclaimSlice(slice))
     }
 
     /// Records the claims that the server could not store. These do not include leases that have
@@ -95,7 +99,7 @@ impl AbsentReclaim {
         claims: Vec<Claim>,
         response: Result<Value>,
     ) -> Result<()> {
-        let replies = reclaim::read(response, claims.len())?;
+        let replies = reclaim::parse_replies(response, claims.len())?;
         for (claim, reply) in claims.into_iter().zip(replies) {
             if let Err(error) = reply {
                 self.rejected.push(claim);
@@ -112,9 +116,11 @@ impl AbsentReclaim {
         cx: &mut Context<'_>,
         sent: Result<()>,
     ) -> Option<AbsentReclaimStep> {
+        if !cx.is_current() {
+            return self.end(cx);
+        }
         match sent {
-            _ if !cx.is_current() => self.end(cx),
-            Ok(()) => self.progress(cx).or_else(|| self.next_step(cx)),
+            Ok(()) => self.finish_slice(cx).or_else(|| self.next_step(cx)),
             Err(error) => {
                 self.failure = Some(error);
                 self.end(cx)
@@ -122,32 +128,49 @@ impl AbsentReclaim {
         }
     }
 
-    /// Prepares a heartbeat that reports the progress, if there is any.
-    fn progress(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
-        for (name, leases) in cx.server.absent.reclaimed(&mem::take(&mut self.rejected)) {
-            cx.log(Log::ReclaimedForAbsent { process: decode_holder(&name), leases });
+    /// Records that the current slice is done. Returns a heartbeat that reports the progress, or
+    /// `None` if there was none.
+    fn finish_slice(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
+        let rejected = mem::take(&mut self.rejected);
+        for Completed { name, lease_count } in cx.server.absent.finish_slice(&rejected) {
+            cx.log(Log::ReclaimedForAbsent { process: decode_holder(&name), leases: lease_count });
         }
 
-        let has_progress = cx.server.absent.has_progress();
-        has_progress.then(|| AbsentReclaimStep::Progress(heartbeat::prepare(cx, Reason::Update)))
+        if !cx.server.absent.has_progress() {
+            return None;
+        }
+        Some(AbsentReclaimStep::ReportProgress(heartbeat::prepare(cx, Reason::Update)))
     }
 
     /// Ends the attempt, and logs its failure if it had one.
     fn end(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
-        let absent = &mut cx.server.absent;
-        absent.failures = if self.failure.is_some() { absent.failures + 1 } else { 0 };
-        if let Some(error) = self.failure.take() {
-            let is_persistent = absent.failures == FAILURES_BEFORE_WARNING;
-            cx.log(Log::NotReclaimedForAbsent { error, is_persistent });
+        let Some(error) = self.failure.take() else {
+            cx.server.absent.failures = 0;
+            return None;
+        };
+
+        cx.server.absent.failures += 1;
+        if cx.server.absent.failures == FAILURES_BEFORE_WARNING {
+            cx.log(Log::ReclaimForAbsentKeepsFailing(error));
+        } else {
+            cx.log(Log::ReclaimForAbsentFailed(error));
         }
         None
     }
 }
 
+fn read_manifests(cx: &Context<'_>, names: Vec<String>) -> AbsentReclaimStep {
+    AbsentReclaimStep::ReadManifests((copying::request(cx, &names), names))
+}
+
 /// The scripts for a slice. There are none if the epoch is over.
 pub(crate) fn scripts(cx: &Context<'_>, slice: &[Claim]) -> Reclaims<Vec<Claim>> {
-    let scripts = slice.chunks(reclaim::per_script(cx)).filter(|_| cx.is_current()).map(|chunk| {
-        (reclaim::request(cx, chunk.iter().map(|claim| (claim, Claimed::Held))), chunk.to_vec())
-    });
-    Reclaims { calls: scripts.collect(), window: SCRIPT_WINDOW }
+    let mut calls = Vec::new();
+    if cx.is_current() {
+        for chunk in slice.chunks(reclaim::per_script(cx)) {
+            let claims = chunk.iter().map(|claim| (claim, ClaimState::Held));
+            calls.push((reclaim::request(cx, claims), chunk.to_vec()));
+        }
+    }
+    Reclaims { calls, max_in_flight: MAX_SCRIPTS_IN_FLIGHT }
 }

@@ -10,19 +10,22 @@ use super::{
     context::{Call, Context, Request},
     notice::Notice,
 };
-use crate::{reply, scripts::Op};
+use crate::{recovery::ServerTime, reply, scripts::Op};
 
 /// Requests the next pieces and revocations that are missing according to the last heartbeat, if
-/// any.
+/// any. The call carries the names of the processes whose manifests it reads.
 pub(crate) fn request_missing(cx: &Context<'_>) -> Option<Call<Vec<String>>> {
     let names = cx.server.copies.incomplete();
-    (!names.is_empty() || cx.server.revoked.has_unread()).then(|| (request(cx, &names), names))
+    if names.is_empty() && !cx.server.revoked.has_unread() {
+        return None;
+    }
+    Some((request(cx, &names), names))
 }
 
 /// One call of `pieces.lua`, for the revocations and for the manifests of these processes.
 pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
     let keyspace = cx.environment.keyspace;
-    let mut args = vec![cx.server.revoked.last_read.clone()];
+    let mut args = vec![cx.server.revoked.last_read().to_owned()];
     for name in names {
         args.extend([name.clone(), cx.server.copies.last_piece(name).to_string()]);
     }
@@ -42,25 +45,27 @@ pub(crate) fn record_response(
 ) -> Result<bool> {
     let read = reply::pieces(value)?;
     let has_pieces = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());
-    for (name, (manifest, first, pieces)) in names.iter().zip(read.manifests) {
-        cx.server.copies.add(name, manifest, first, pieces);
+    for (name, (head, first_piece, pieces)) in names.iter().zip(read.manifests) {
+        cx.server.copies.add(name, head, first_piece, pieces);
     }
 
     for (id, ends) in read.revoked {
-        let lease = LeaseId::from_hex(&id);
-        let until = cx.server.last.local(ends);
-        // If this process still has a newly revoked lease or hold, it has missed the message.
-        if cx.server.revoked.add(id, until)
-            && let Some(lease) = lease
-        {
-            if cx.leases.held(lease).is_some() {
-                cx.notify(Notice::Lost(lease));
-            }
-            cx.leases.revoked(lease, cx.now);
-        }
+        record_revocation(cx, id, ends);
     }
-
-    cx.server.revoked.last_on_server.clone_from(&read.last_revocation);
-    cx.server.revoked.last_read = read.last_revocation;
+    cx.server.revoked.record_read(read.last_revocation);
     Ok(has_pieces)
+}
+
+/// Remembers until `ends` that the lease with this hex id was revoked.
+fn record_revocation(cx: &mut Context<'_>, hex_id: String, ends: ServerTime) {
+    let id = LeaseId::from_hex(&hex_id);
+    let is_new = cx.server.revoked.add(hex_id, cx.server.last_heartbeat.to_local(ends));
+
+    // If this process still has the lease, it has missed the pub/sub message about the revocation.
+    if is_new && let Some(id) = id {
+        if cx.leases.held(id).is_some() {
+            cx.notify(Notice::LeaseLost(id));
+        }
+        cx.leases.remove_revoked(id, cx.now);
+    }
 }

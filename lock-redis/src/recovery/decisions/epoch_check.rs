@@ -20,9 +20,10 @@ pub(crate) fn request(cx: &mut Context<'_>) -> Request {
 pub(crate) fn is_unchanged(cx: &Context<'_>, length: &Value) -> bool {
     let epoch = &cx.server.epoch;
     // As `store_epoch` in `scripts/heartbeat/epoch.lua` writes it.
-    let mut stored = format!("{} {} {}", epoch.id, epoch.status.since, epoch.status.closed);
+    let closed_until = epoch.status.closed_until.unwrap_or(0);
+    let mut stored = format!("{} {} {closed_until}", epoch.id, epoch.status.epoch_start);
     if cx.server.settings.setup == Setup::Cluster {
-        stored = format!("{stored} {}", epoch.status.at);
+        stored = format!("{stored} {}", epoch.status.responded_at.unwrap_or(0));
     }
     reply::number(length) == Some(stored.len() as u64)
 }

@@ -1,10 +1,14 @@
 //! The contents of a heartbeat, and the reason for sending it.
+//!
+//! A heartbeat renews this process's entry in the server's registry, and publishes its *manifest*:
+//! the list of its leases, as a head and numbered pieces. `heartbeat.rs` fills these types, and
+//! `heartbeat_args.rs` encodes them.
 
 use std::time::Duration;
 
 use leasehold::{LeaseId, Timestamp};
 
-use crate::recovery::leases::Covered;
+use crate::recovery::leases::Listing;
 
 /// Why a heartbeat is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,12 +47,12 @@ pub(super) struct HeartbeatPayload {
     /// Whether this is a follow-up heartbeat, which only uploads more pieces.
     pub(super) is_follow_up: bool,
     pub(super) entry_ttl: EntryTtl,
-    /// The head of the process's manifest. Empty if it publishes none.
-    pub(super) head: String,
-    /// The leases that the manifest covers.
-    pub(super) covers: Vec<Covered>,
+    /// The head of the process's manifest, if it publishes one.
+    pub(super) head: Option<String>,
+    /// The leases that were listed or found up to date when the manifest was drafted.
+    pub(super) listings: Vec<Listing>,
     /// The revoked leases that this manifest is the first to omit.
-    pub(super) omits: Vec<LeaseId>,
+    pub(super) omitted_revoked: Vec<LeaseId>,
     /// The processes whose pieces are uploaded, each with the last piece that the server has.
     pub(super) uploads: Vec<(String, u64)>,
 }
@@ -60,13 +64,14 @@ pub(crate) struct Heartbeat {
     pub(super) sent: Timestamp,
     /// The Redis key that stores the epoch's state.
     pub(super) epoch_key: String,
+    /// The number of the latest failover, according to the Sentinels or the Cluster.
     pub(super) failover: Option<u64>,
     /// Whether it asks for the registry or its summary.
     pub(super) reads_registry: bool,
 }
 
 impl HeartbeatPayload {
-    /// Whether this is the first heartbeat for [`Reason::Periodic`].
+    /// Whether this is a periodic heartbeat, and not one of its follow-ups.
     pub(super) fn is_periodic(&self) -> bool {
         self.reason == Reason::Periodic && !self.is_follow_up
     }

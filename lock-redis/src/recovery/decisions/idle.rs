@@ -2,7 +2,7 @@
 //!
 //! Such a process has no registry entry, and needs no heartbeat. It only reads the other processes'
 //! entries and manifests, so that it can still restore them after a data loss. A first lock does
-//! not wait for these reads. Each step returns the next [`IdlePart`], and is skipped unless it is
+//! not wait for these reads. Each step returns the next [`IdleStep`], and is skipped unless it is
 //! due:
 //!
 //! ```text
@@ -19,10 +19,10 @@ use super::{
     context::{Context, Request, get},
     copying,
     heartbeat_payload::Reason,
-    report::{self, ReportPart},
+    report::{self, ReportStep},
 };
 use crate::{
-    recovery::{leases::Leases, server::Server},
+    recovery::{ServerTime, leases::Leases, server::Server},
     reply,
 };
 
@@ -41,13 +41,16 @@ pub(crate) fn is_idle(server: &Server, leases: &Leases, now: Timestamp) -> bool 
         && !leases.has_any(server.settings.shard, now)
 }
 
-/// The next part of the regular check, ready to be sent.
-pub(crate) enum IdlePart {
+/// The next step of the regular check, ready to be sent.
+pub(crate) enum IdleStep {
+    /// Reads the other processes' registry entries.
     Registry(Request, IdleRead),
+    /// Reads the stored epoch, to detect a flush.
     Epoch(Request, IdleRead),
+    /// Reads the other processes' manifests.
     Manifests(Request, IdleRead),
     /// This process is not idle, or a read returned something unexpected, so a heartbeat is needed.
-    Report(Result<ReportPart>),
+    Report(Result<ReportStep>),
     Done,
 }
 
@@ -55,48 +58,57 @@ pub(crate) enum IdlePart {
 pub(crate) struct IdleRead {
     start: Timestamp,
     /// The registered processes with their expiry times, if the registry was due to be read.
-    others: Option<Vec<(String, u64)>>,
+    others: Option<Vec<(String, ServerTime)>>,
 }
 
 /// Begins the regular check: with a read if this process is idle, and otherwise with a heartbeat.
-pub(crate) fn begin(cx: &mut Context<'_>) -> IdlePart {
+pub(crate) fn begin(cx: &mut Context<'_>) -> IdleStep {
     let server = &*cx.server;
     let now = cx.now;
     let read = IdleRead { start: now, others: None };
-    let is_due = server.copies.are_due(now);
+    let reads_registry = server.copies.are_due(now);
 
-    if !is_idle(server, cx.leases, now)
-        || now.since(server.last.sent) >= IDLE_HEARTBEAT_INTERVAL
-        || server.last.has_moved_keys(&cx.environment.keyspace.epoch())
-        || server.revoked.has_unsent()
-        || (is_due && server.copies.count() > MAX_IDLE_READS)
-    {
-        heartbeat(cx)
-    } else if is_due {
-        let registry = cx.environment.keyspace.registry();
-        let from = server.last.server_time(now);
-        let args = vec![registry, from.to_string(), "(inf".to_owned(), "WITHSCORES".to_owned()];
-        IdlePart::Registry(Request::Command("ZRANGEBYSCORE", args), read)
+    let is_heartbeat_due = now.since(server.last_heartbeat.sent) >= IDLE_HEARTBEAT_INTERVAL;
+    if !is_idle(server, cx.leases, now) || is_heartbeat_due {
+        return heartbeat(cx);
+    }
+
+    let has_registry_moved = server.last_heartbeat.has_moved_keys(&cx.environment.keyspace.epoch());
+    let has_data_to_upload = has_registry_moved || server.revoked.has_unsent();
+    let has_too_many_reads = reads_registry && server.copies.count() > MAX_IDLE_READS;
+    if has_data_to_upload || has_too_many_reads {
+        return heartbeat(cx);
+    }
+
+    if reads_registry {
+        IdleStep::Registry(read_live_entries(cx), read)
     } else {
         read.check_epoch(cx)
     }
 }
 
-fn heartbeat(cx: &mut Context<'_>) -> IdlePart {
-    IdlePart::Report(report::begin(cx, Reason::Periodic))
+/// Requests the registry entries that have not expired, each with its expiry.
+fn read_live_entries(cx: &Context<'_>) -> Request {
+    let registry = cx.environment.keyspace.registry();
+    let server_time = cx.server.last_heartbeat.server_time(cx.now).unwrap_or_default();
+    let args = vec![registry, server_time.to_string(), "(inf".to_owned(), "WITHSCORES".to_owned()];
+    Request::Command("ZRANGEBYSCORE", args)
+}
+
+fn heartbeat(cx: &mut Context<'_>) -> IdleStep {
+    IdleStep::Report(report::begin(cx, Reason::Periodic))
 }
 
 impl IdleRead {
-    pub(crate) fn record_registry(self, cx: &mut Context<'_>, response: Result<Value>) -> IdlePart {
-        match response.ok().and_then(|response| redis::from_redis_value(response).ok()) {
-            Some(others) => Self { others: Some(others), ..self }.check_epoch(cx),
-            None => heartbeat(cx),
-        }
+    pub(crate) fn record_registry(self, cx: &mut Context<'_>, response: Result<Value>) -> IdleStep {
+        let Ok(value) = response else { return heartbeat(cx) };
+        let Ok(others) = redis::from_redis_value(value) else { return heartbeat(cx) };
+        Self { others: Some(others), ..self }.check_epoch(cx)
     }
 
     /// Reads the epoch if that is due, or if there are signs of a flush. Otherwise continues with
     /// the manifests.
-    fn check_epoch(self, cx: &mut Context<'_>) -> IdlePart {
+    fn check_epoch(self, cx: &mut Context<'_>) -> IdleStep {
         let server = &*cx.server;
         let now = self.start;
 
@@ -104,20 +116,19 @@ impl IdleRead {
         // flushed.
         let one_is_gone =
             self.others.as_ref().is_some_and(|all| server.copies.has_unlisted_process(all, now));
+        // The server has announced a new epoch over pub/sub since the last check.
         let has_announcement = server.last_epoch_check <= server.last_announcement;
-        if one_is_gone
-            || has_announcement
-            || now.since(server.last_epoch_check) >= FLUSH_CHECK_INTERVAL
-        {
-            return IdlePart::Epoch(get(cx.environment.keyspace.epoch()), self);
+        let is_check_due = now.since(server.last_epoch_check) >= FLUSH_CHECK_INTERVAL;
+        if one_is_gone || has_announcement || is_check_due {
+            return IdleStep::Epoch(get(cx.environment.keyspace.epoch()), self);
         }
         self.read_manifests(cx)
     }
 
-    pub(crate) fn record_epoch(self, cx: &mut Context<'_>, response: Result<Value>) -> IdlePart {
-        if !response
-            .is_ok_and(|value| cx.server.last.was_in(reply::text(&value).unwrap_or_default()))
-        {
+    pub(crate) fn record_epoch(self, cx: &mut Context<'_>, response: Result<Value>) -> IdleStep {
+        let Ok(value) = response else { return heartbeat(cx) };
+        let stored = reply::text(&value).unwrap_or_default();
+        if !cx.server.last_heartbeat.matches_stored_epoch(stored) {
             return heartbeat(cx);
         }
 
@@ -125,11 +136,11 @@ impl IdleRead {
         self.read_manifests(cx)
     }
 
-    fn read_manifests(self, cx: &mut Context<'_>) -> IdlePart {
+    fn read_manifests(self, cx: &mut Context<'_>) -> IdleStep {
         let names = self.names();
         match names.len() {
             0 => self.finish(cx),
-            1..=MAX_IDLE_READS => IdlePart::Manifests(copying::request(cx, &names), self),
+            1..=MAX_IDLE_READS => IdleStep::Manifests(copying::request(cx, &names), self),
             _ => heartbeat(cx),
         }
     }
@@ -138,8 +149,9 @@ impl IdleRead {
         self,
         cx: &mut Context<'_>,
         response: Result<Value>,
-    ) -> IdlePart {
-        match response.and_then(|response| copying::record_response(cx, &self.names(), &response)) {
+    ) -> IdleStep {
+        let Ok(value) = response else { return heartbeat(cx) };
+        match copying::record_response(cx, &self.names(), &value) {
             Ok(_) => self.finish(cx),
             Err(_) => heartbeat(cx),
         }
@@ -150,14 +162,15 @@ impl IdleRead {
     }
 
     /// Stores the results as the new copy of the registry.
-    fn finish(self, cx: &mut Context<'_>) -> IdlePart {
+    fn finish(self, cx: &mut Context<'_>) -> IdleStep {
         if let Some(others) = self.others {
             let entries = others.into_iter().map(|(name, ends)| {
-                let manifest = cx.server.copies.manifest(&name).to_owned();
-                (name, ends, manifest)
+                let head = cx.server.copies.head(&name).to_owned();
+                (name, ends, head)
             });
-            cx.server.copy_registry(entries.collect(), Duration::ZERO, self.start);
+            let lag = Duration::ZERO;
+            cx.server.copy_registry(entries.collect(), lag, self.start);
         }
-        IdlePart::Done
+        IdleStep::Done
     }
 }

@@ -18,8 +18,9 @@ pub(crate) fn broken_invariant(
         lease.storage != Storage::Stored && !leases.may_have_unreclaimed(lease.shard)
     };
     let is_published_too_soon = |lease: &Lease| {
-        lease.coverage.sent
-            && confirmed_until(lease.shard).is_some_and(|end| lease.began_after(lease.shard, end))
+        lease.coverage.was_sent
+            && confirmed_until(lease.shard)
+                .is_some_and(|end| lease.was_granted_after(lease.shard, end))
     };
     if !leases.are_consistent() {
         Some("1: a key of a lease is either held or released")

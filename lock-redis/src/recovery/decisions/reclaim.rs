@@ -20,7 +20,7 @@ use super::{
 use crate::{
     error::has_moved,
     recovery::{
-        leases::{Claim, Claimed, OwnClaim},
+        leases::{Claim, ClaimState, OwnClaim},
         server::{Phase, Setup},
     },
     reply::{self, ReclaimReply},
@@ -30,12 +30,12 @@ use crate::{
 /// How many claims one script takes, outside of a Cluster.
 pub(super) const CLAIMS_PER_SCRIPT: usize = 128;
 /// How many of these scripts are in flight at a time.
-pub(super) const SCRIPT_WINDOW: usize = 32;
+pub(super) const MAX_SCRIPTS_IN_FLIGHT: usize = 32;
 
-/// Calls of `reclaim.lua`, of which `window` are in flight at a time.
+/// Calls of `reclaim.lua`, which may be sent concurrently.
 pub(crate) struct Reclaims<T> {
     pub(crate) calls: Vec<Call<T>>,
-    pub(crate) window: usize,
+    pub(crate) max_in_flight: usize,
 }
 
 /// The scripts that reclaim this process's held leases. In a new epoch, they also include its
@@ -45,25 +45,32 @@ pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     let epoch = &cx.server.epoch;
     let mut claims = cx.leases.claim_held(shard, cx.now);
     if !epoch.is_settled() {
-        // A first replica or changed settings end an epoch only for this client, and lose no data.
-        let lost_at = (epoch.status.since != cx.server.settled_since).then(|| epoch.began());
+        // A first replica or changed settings end an epoch only for this process. The server then
+        // has the same epoch as before, and has lost no data.
+        let has_kept_data = cx.server.has_settled_in(epoch.status.epoch_start);
+        let lost_at = if has_kept_data { None } else { Some(epoch.began()) };
         claims.extend(cx.leases.claim_releasing(shard, cx.now, lost_at));
     }
 
-    let scripts = whole_leases(&claims, per_script(cx)).map(|chunk| {
-        let request = request(cx, chunk.iter().map(|own| (&own.claim, own.claimed)));
-        (request, chunk.to_vec())
-    });
-    Reclaims { calls: scripts.collect(), window: SCRIPT_WINDOW }
+    let scripts = whole_leases(&claims, per_script(cx)).map(|chunk| own_call(cx, chunk));
+    Reclaims { calls: scripts.collect(), max_in_flight: MAX_SCRIPTS_IN_FLIGHT }
+}
+
+fn own_call(cx: &Context<'_>, chunk: &[OwnClaim]) -> Call<Vec<OwnClaim>> {
+    let claims = chunk.iter().map(|own| (&own.claim, own.state));
+    (request(cx, claims), chunk.to_vec())
 }
 
 /// Splits claims into chunks of about this size, without splitting a multi-key lease. One response
 /// marks the whole lease as reclaimed, and the next script may never arrive.
 fn whole_leases(mut rest: &[OwnClaim], size: usize) -> impl Iterator<Item = &[OwnClaim]> {
     iter::from_fn(move || {
-        let last = rest.get(size - 1).or(rest.last())?.id;
-        let more = rest.iter().skip(size).take_while(|claim| claim.id == last).count();
-        rest.split_off(..rest.len().min(size + more))
+        let mut end = rest.len().min(size);
+        let last_id = rest[..end].last()?.id;
+        while rest.get(end).is_some_and(|next| next.id == last_id) {
+            end += 1;
+        }
+        rest.split_off(..end)
     })
 }
 
@@ -73,43 +80,46 @@ pub(crate) fn record_own(
     claims: &[OwnClaim],
     response: Result<Value>,
 ) -> Result<()> {
-    let replies = read(response, claims.len())?;
+    let replies = parse_replies(response, claims.len())?;
     if replies.is_empty() {
+        // The key has moved, and will be reclaimed on its new server.
         return Ok(());
     }
 
-    for (own, reply) in claims.iter().zip(replies).filter(|(own, _)| own.claimed.was_used()) {
+    for (own, reply) in claims.iter().zip(replies).filter(|(own, _)| own.state.was_used()) {
         // An error means that another lease has taken its place, or that it could not be stored.
         check_reply(cx, own, reply.unwrap_or(ReclaimReply::Lost));
     }
 
     if cx.is_current() {
-        cx.leases.reclaimed(cx.shard(), claims);
+        cx.leases.record_reclaimed(cx.shard(), claims);
     }
-    cx.server.epoch.reclaimed += claims.len();
+    cx.server.epoch.reclaimed_count += claims.len();
     Ok(())
 }
 
 /// Notifies the holder of a reclaimed lease if its key may have been granted to another.
-fn check_reply(cx: &mut Context<'_>, own: &OwnClaim, restored: ReclaimReply) {
-    let is_held = own.claimed.is_held();
-    if is_held && restored == ReclaimReply::Lost {
-        cx.leases.lost(own.id);
-        cx.log(Log::NotReclaimed(own.claim.key.clone()));
-        cx.notify(Notice::Lost(own.id));
+fn check_reply(cx: &mut Context<'_>, own: &OwnClaim, reply: ReclaimReply) {
+    let is_held = own.state.is_held();
+    if is_held && reply == ReclaimReply::Lost {
+        cx.leases.remove_lost(own.id);
+        cx.log(Log::ReclaimRejected { record: own.claim.record.clone() });
+        cx.notify(Notice::LeaseLost(own.id));
         return;
     }
 
-    // A missed lease stays in the table until it is released, since its holder may still work.
-    if matches!(restored, ReclaimReply::Lost | ReclaimReply::Late) && cx.leases.missed(own.id) {
-        cx.log(Log::Missed);
-        cx.notify(Notice::Lost(own.id));
+    // Another process may have held the key meanwhile. The lease stays in the table until it is
+    // released, since its holder may still be working.
+    let was_missed = matches!(reply, ReclaimReply::Lost | ReclaimReply::Late);
+    if was_missed && cx.leases.mark_missed(own.id) {
+        cx.log(Log::ReclaimWasLate);
+        cx.notify(Notice::LeaseLost(own.id));
     }
 
     // A lease that was released during its reclaim must be released again. An expired one needs no
     // release, and its id may be granted again.
     if is_held && own.until > cx.now && cx.leases.decide_orphan_release(own.id, cx.now) {
-        cx.notify(Notice::ReleaseOrphan(own.id, own.claim.key.clone()));
+        cx.notify(Notice::ReleaseOrphan { id: own.id, record: own.claim.record.clone() });
     }
 }
 
@@ -122,21 +132,22 @@ pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
 
     let mut claims = cx.leases.claim_released(cx.shard(), cx.now);
     // This epoch can't have lost the release of a lease that it has granted.
-    let age = cx.now.since(cx.server.epoch.settlement?);
-    claims.retain(|claim| claim.age >= age);
+    let settled_for = cx.now.since(cx.server.epoch.settled_at?);
+    claims.retain(|claim| claim.age >= settled_for);
     if claims.is_empty() {
         complete(cx);
         return None;
     }
 
     let size = per_script(cx);
-    let scripts = claims.chunks(size).map(|chunk| {
-        (request(cx, chunk.iter().map(|claim| (claim, Claimed::Released))), chunk.len())
-    });
-    Some(Reclaims {
-        calls: scripts.collect(),
-        window: (CLAIMS_PER_SCRIPT / size).min(SCRIPT_WINDOW),
-    })
+    let mut calls = Vec::new();
+    for chunk in claims.chunks(size) {
+        let released = chunk.iter().map(|claim| (claim, ClaimState::Released));
+        calls.push((request(cx, released), chunk.len()));
+    }
+    // These are not urgent, so no more claims are in flight than one full script has.
+    let max_in_flight = (CLAIMS_PER_SCRIPT / size).min(MAX_SCRIPTS_IN_FLIGHT);
+    Some(Reclaims { calls, max_in_flight })
 }
 
 /// Records that the server has the latest releases.
@@ -154,24 +165,27 @@ pub(super) fn per_script(cx: &Context<'_>) -> usize {
 /// One call of `reclaim.lua`.
 pub(super) fn request<'a>(
     cx: &Context<'_>,
-    claims: impl Iterator<Item = (&'a Claim, Claimed)>,
+    claims: impl Iterator<Item = (&'a Claim, ClaimState)>,
 ) -> Request {
     let mut keys = Vec::new();
     let mut args = Vec::new();
     let epoch = &cx.server.epoch;
-    for (claim, claimed) in claims {
-        keys.push(claim.key.clone());
-        args.extend(claim.args(claimed));
+    for (claim, state) in claims {
+        keys.push(claim.record.clone());
+        args.extend(claim.args(state));
     }
 
     let is_open = if epoch.is_open() { "1" } else { "" };
-    args.extend([epoch.status.since.to_string(), is_open.to_owned(), epoch.id.clone()]);
+    args.extend([epoch.status.epoch_start.to_string(), is_open.to_owned(), epoch.id.clone()]);
     Request::Script { op: Op::ReclaimLeases, keys, args }
 }
 
 /// Parses the results of `count` claims. Returns an empty list if their key has moved to another
 /// server.
-pub(crate) fn read(response: Result<Value>, count: usize) -> Result<Vec<Result<ReclaimReply>>> {
+pub(crate) fn parse_replies(
+    response: Result<Value>,
+    count: usize,
+) -> Result<Vec<Result<ReclaimReply>>> {
     match response {
         Ok(value) => reply::reclaimed(&value, count),
         Err(error) if has_moved(&error) => Ok(Vec::new()),

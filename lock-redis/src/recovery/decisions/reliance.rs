@@ -1,4 +1,4 @@
-//! Decides what must happen before an operation is sent, and before a holder relies on its lease.
+//! [`Reliance`]: the steps that let holders rely on leases that were just granted or extended.
 //!
 //! A holder may rely on a lease only if:
 //!
@@ -6,159 +6,52 @@
 //! 2. The manifest lists the lease in time, if it has to.
 //! 3. The server is confirmed to be still the primary.
 //!
-//! [`need`] names what is missing before an operation. [`granted`], [`queued`] and [`renewed`]
-//! check a response, and return a [`Reliance`] if one of the three is missing.
-//! `rounds/operation.rs` then sends the heartbeat or asks the majority, as that `Reliance` directs.
+//! `Session::make_reliable` establishes what is missing in an *attempt*: it sends a heartbeat if
+//! [`Reliance::heartbeat_reason`] has one, asks the majority if the primary is still unconfirmed,
+//! and calls [`Reliance::end_attempt`]. A second attempt may be needed to publish the manifest.
+//!
+//! A write that counts is recorded as *contact* with the primary, from which this process measures
+//! when to give up its leases (`server/trust.rs`).
 
 use std::time::Duration;
 
-use leasehold::{Error, LeaseId, Result, Timestamp, Ttl, backend::Grant};
+use leasehold::{Error, LeaseId, Result, Timestamp};
 
 use super::{
-    admission::{GRANT_DELAY, Intent, Verdict},
+    admission::Intent,
     context::{Context, epoch_ended},
     heartbeat_payload::Reason,
 };
 use crate::{
     error::{RetryCause, unavailable},
     recovery::server::Setup,
-    timing::MAX_PREPUBLISHED_TTL,
 };
-
-/// A precondition that an operation must meet before it is sent.
-pub(crate) enum Need {
-    Nothing,
-    /// The server may not know all leases of this process.
-    Settlement,
-    /// The last attempt to confirm the primary has failed.
-    Confirmation(Reliance),
-    /// A manifest may list this lease as exclusive. A reclaim would then treat it as ended if a
-    /// later reader holds the key.
-    Downgrade(LeaseId),
-}
-
-/// The first unmet precondition of an operation with this intent.
-pub(crate) fn need(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
-    if cx.server.epoch.is_settled() { need_once_settled(cx, intent) } else { Ok(Need::Settlement) }
-}
-
-/// Like [`need`], once the server knows all leases of this process.
-pub(crate) fn need_once_settled(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
-    let purpose = Purpose::Admission(intent);
-    match intent {
-        Intent::Acquire | Intent::Extend if cx.server.is_unconfirmed => {
-            let no_write = Timestamp::ORIGIN;
-            Ok(Need::Confirmation(Reliance::begin(
-                cx,
-                purpose,
-                no_write,
-                Duration::ZERO,
-                Vec::new(),
-            )))
-        }
-        Intent::Downgrade(id) if cx.leases.may_be_published_as_exclusive(id) => {
-            Ok(Need::Downgrade(id))
-        }
-        _ => purpose.check(cx).map(|()| Need::Nothing),
-    }
-}
-
-/// Adds this lease to the next manifest in its new mode. Returns the reason for that heartbeat.
-pub(crate) fn publish_downgrade(cx: &mut Context<'_>, id: LeaseId) -> Reason {
-    cx.server.writer.wanted.push(id);
-    Reason::Grant(Duration::ZERO)
-}
-
-/// Adds these revocations to the next heartbeat. The manifests of dead holders list revoked leases
-/// for some time, and would otherwise restore them.
-pub(crate) fn add_revoked(cx: &mut Context<'_>, ids: &[LeaseId], left: Duration) {
-    let until = cx.now + left + MAX_PREPUBLISHED_TTL + cx.server.settings.margin;
-    ids.iter().for_each(|id| cx.server.revoked.add_own(id.expose_hex(), until));
-}
-
-/// The reason for a heartbeat, unless another round's has published these revocations.
-pub(crate) fn publish_revoked(cx: &Context<'_>, ids: &[LeaseId]) -> Option<Reason> {
-    ids.iter().any(|id| cx.server.revoked.is_unsent(&id.expose_hex())).then_some(Reason::Update)
-}
-
-/// Whether these leases, which the server does not have, may have been lost in a flush.
-pub(crate) fn may_be_flushed(cx: &Context<'_>, missing: &[LeaseId]) -> bool {
-    missing.iter().filter_map(|id| cx.leases.held(*id)).any(|lease| lease.until > cx.now)
-}
-
-/// Whether no heartbeat of this epoch was sent after that instant.
-pub(crate) fn lacks_heartbeat_since(cx: &Context<'_>, instant: Timestamp) -> bool {
-    cx.server.last.sent <= instant || !cx.is_current()
-}
-
-/// The verdict on an acquire that the quarantine has rejected.
-pub(crate) fn rejected(cx: &mut Context<'_>) -> Verdict {
-    if cx.server.epoch.is_open() {
-        return Verdict::Outdated;
-    }
-    Verdict::Closed(cx.server.closed_for(cx.now), cx.server.epoch.status.awaited_sample.clone())
-}
-
-/// The work needed before a caller gets this grant. `None` if it can be returned immediately.
-pub(crate) fn granted(cx: &mut Context<'_>, id: LeaseId, grant: Grant) -> Result<Option<Reliance>> {
-    Reliance::if_needed(cx, Purpose::Grant(id), grant.since, grant.ttl.get(), vec![id])
-}
-
-/// The work needed before a waiter can accept a grant from a message, if any.
-pub(crate) fn queued(cx: &mut Context<'_>, sent: Timestamp, ttl: Ttl) -> Result<Option<Reliance>> {
-    // This work registers the process, which must sign off even if it shuts down meanwhile.
-    cx.leases.note_ttl(ttl.get());
-    Reliance::if_needed(cx, Purpose::QueueEntry, sent, ttl.get() + GRANT_DELAY, Vec::new())
-}
-
-/// Records a renewal. A lease that the server lacked for a while counts as lost.
-pub(crate) fn renewed(
-    cx: &mut Context<'_>,
-    sent: Timestamp,
-    extended: &[(LeaseId, Ttl)],
-    missing: &[LeaseId],
-) -> Result<(Verdict, Option<Reliance>)> {
-    let mut kept = Vec::new();
-    let mut lost = Vec::new();
-    let mut longest = Duration::ZERO;
-
-    for &(id, ttl) in extended {
-        cx.leases.extended(id, sent, ttl);
-        if cx.leases.was_missed(id) {
-            lost.push(id);
-        } else {
-            kept.push(id);
-            longest = longest.max(ttl.get());
-        }
-    }
-
-    // A missing lease counts as lost only in the current epoch. The next one may have reclaimed it
-    // since.
-    if !missing.is_empty() {
-        cx.ensure_current()?;
-    }
-    missing.iter().for_each(|id| cx.leases.not_extended(*id, cx.now));
-
-    if kept.is_empty() {
-        return cx.ensure_current().map(|()| (Verdict::Lost(lost), None));
-    }
-    Ok((Verdict::Lost(lost), Reliance::if_needed(cx, Purpose::Renewal, sent, longest, kept)?))
-}
 
 /// The reason why an operation must be able to rely on the server.
 #[derive(Clone, Copy)]
-enum Purpose {
+pub(super) enum Purpose {
+    /// An operation is about to be sent.
     Admission(Intent),
+    /// A caller is about to get this lease.
     Grant(LeaseId),
-    /// A queue entry.
+    /// A waiter was queued, and may get its lease in a pub/sub message.
     QueueEntry,
+    /// Holders are about to learn that their leases were extended.
     Renewal,
+}
+
+/// The result of an attempt that has not failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    /// Holders may rely on the leases.
+    Succeeded,
+    MustRepeat,
 }
 
 impl Purpose {
     /// The last check before the operation continues. It fails if it is too early to extend leases,
     /// or if the grant or renewal has not survived a change of epoch.
-    fn check(self, cx: &Context<'_>) -> Result<()> {
+    pub(super) fn check(self, cx: &Context<'_>) -> Result<()> {
         match self {
             // A replaced primary that keeps serving would miss the extension.
             Self::Admission(Intent::Extend) if cx.now < cx.server.extends_from() => {
@@ -171,7 +64,7 @@ impl Purpose {
         }
     }
 
-    /// Sets a granted lease aside, since its caller will not receive it.
+    /// Stops reclaiming a granted lease, since its caller will not receive it.
     fn fail(self, cx: &mut Context<'_>) {
         if let Self::Grant(id) = self {
             cx.leases.set_aside(id);
@@ -179,14 +72,14 @@ impl Purpose {
     }
 }
 
-/// Leases that holders are about to rely on for `ttl`. Making them reliable takes one or two
-/// attempts, each with a heartbeat and then a confirmation of the primary, where needed.
+/// Leases that holders are about to rely on for `ttl`.
 pub(crate) struct Reliance {
     purpose: Purpose,
     /// When the call that granted or extended the leases was sent.
     write_time: Timestamp,
     ttl: Duration,
     ids: Vec<LeaseId>,
+    /// When this work began, which is when the response to that call had arrived.
     start: Timestamp,
     /// Whether the manifest must name the leases before their holders get them.
     needs_manifest: bool,
@@ -195,7 +88,7 @@ pub(crate) struct Reliance {
 
 impl Reliance {
     /// `None` if holders may rely on the leases at once. Their write then counts as contact.
-    fn if_needed(
+    pub(super) fn if_needed(
         cx: &mut Context<'_>,
         purpose: Purpose,
         sent: Timestamp,
@@ -205,7 +98,15 @@ impl Reliance {
         if !cx.server.record_contact_if_covered(sent, ttl, cx.now) {
             return Ok(Some(Self::begin(cx, purpose, sent, ttl, ids)));
         }
-        purpose.check(cx).inspect_err(|_| purpose.fail(cx)).map(|()| None)
+        purpose.check(cx).inspect_err(|_| purpose.fail(cx))?;
+        Ok(None)
+    }
+
+    /// Only confirms the primary, for an operation that is not sent yet. There is no lease, and no
+    /// write that could count as contact.
+    pub(super) fn for_admission(cx: &mut Context<'_>, intent: Intent) -> Self {
+        let no_write = Timestamp::ORIGIN;
+        Self::begin(cx, Purpose::Admission(intent), no_write, Duration::ZERO, Vec::new())
     }
 
     fn begin(
@@ -224,7 +125,7 @@ impl Reliance {
 
         // The heartbeat of an earlier round can already publish these leases.
         cx.server.writer.wanted.extend(&ids);
-        let needs_manifest = cx.server.needs_manifest_first(cx.now, ttl);
+        let needs_manifest = cx.server.needs_heartbeat_first(cx.now, ttl);
         Self {
             purpose,
             write_time,
@@ -238,30 +139,34 @@ impl Reliance {
 
     /// The reason for the heartbeat that these leases need. `None` if earlier rounds have done what
     /// is needed.
-    pub(crate) fn heartbeat(&self, cx: &mut Context<'_>) -> Option<Reason> {
+    pub(crate) fn heartbeat_reason(&self, cx: &mut Context<'_>) -> Option<Reason> {
         // A renewal's response may be read after the release, and must not undo a deregistration.
         let has_signed_off = matches!(self.purpose, Purpose::Renewal)
-            && cx.leases.longest_ever().is_zero()
+            && cx.leases.longest_ttl_ever().is_zero()
             && !cx.has_leases();
+        let lacks_entry = !has_signed_off && !cx.server.is_registered(self.start + self.ttl);
 
-        // The third condition records contact, but only if it is reached. Contact decides when a
-        // lease is given up (invariant 4), so the order of the conditions matters.
-        let is_needed = !(has_signed_off || cx.server.is_registered(self.start + self.ttl))
-            || self.lacks_manifest(cx)
-            || (cx.server.settings.setup.lets_replicas_confirm()
-                && !self.record_contact_if_confirmed(cx)
-                && cx.server.last.sent < self.start);
+        if !lacks_entry && !self.lacks_manifest(cx) {
+            // A heartbeat can still bring a confirmation by the replicas. Contact is recorded only
+            // on this path, and decides when a lease is given up (invariant 4), so keep the order.
+            if !cx.server.settings.setup.lets_replicas_confirm() {
+                return None;
+            }
+            let is_confirmed = self.record_contact_if_confirmed(cx);
+            let has_just_tried = cx.server.last_heartbeat.sent >= self.start;
+            if is_confirmed || has_just_tried {
+                return None;
+            }
+        }
 
-        is_needed.then(|| {
-            // Add the leases again, since a failed heartbeat may have taken them off the list.
-            cx.server.writer.wanted.extend(&self.ids);
-            Reason::Grant(if has_signed_off { Duration::ZERO } else { self.ttl })
-        })
+        // Add the leases again, since a failed heartbeat may have taken them off the list.
+        cx.server.writer.wanted.extend(&self.ids);
+        Some(Reason::Grant(if has_signed_off { Duration::ZERO } else { self.ttl }))
     }
 
     /// Returns whether the primary is confirmed for these leases. If so, their write is recorded as
     /// contact with it.
-    pub(crate) fn record_contact_if_confirmed(&self, cx: &mut Context<'_>) -> bool {
+    fn record_contact_if_confirmed(&self, cx: &mut Context<'_>) -> bool {
         cx.server.is_in_window(self.start) && cx.server.try_record_contact(self.write_time, cx.now)
     }
 
@@ -276,9 +181,16 @@ impl Reliance {
         self.needs_manifest && !cx.leases.are_published(&self.ids)
     }
 
-    /// Ends an attempt, and returns whether holders may now rely on the leases. If not, another
-    /// attempt is needed.
-    pub(crate) fn end_attempt(&mut self, cx: &mut Context<'_>) -> Result<bool> {
+    /// Ends the attempt if the primary is confirmed. `None` if the majority must be asked first.
+    pub(crate) fn end_attempt_if_confirmed(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Result<Option<Attempt>> {
+        if self.record_contact_if_confirmed(cx) { self.end_attempt(cx).map(Some) } else { Ok(None) }
+    }
+
+    /// Ends the attempt. Fails if the primary is not confirmed.
+    pub(crate) fn end_attempt(&mut self, cx: &mut Context<'_>) -> Result<Attempt> {
         cx.server.is_unconfirmed = !self.record_contact_if_confirmed(cx);
         if cx.server.is_unconfirmed {
             self.fail(cx);
@@ -289,13 +201,14 @@ impl Reliance {
         if !self.is_last_attempt && self.lacks_manifest(cx) {
             self.is_last_attempt = true;
             cx.server.writer.wanted.extend(&self.ids);
-            return Ok(false);
+            return Ok(Attempt::MustRepeat);
         }
 
         if let Purpose::Grant(id) = self.purpose {
             cx.leases.set_received(id, Some(cx.now));
         }
-        self.purpose.check(cx).inspect_err(|_| self.fail(cx)).map(|()| true)
+        self.purpose.check(cx).inspect_err(|_| self.fail(cx))?;
+        Ok(Attempt::Succeeded)
     }
 
     pub(crate) fn fail(&self, cx: &mut Context<'_>) {

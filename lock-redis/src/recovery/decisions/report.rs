@@ -19,66 +19,71 @@ use super::{
 use crate::{
     recovery::{
         leases::OwnClaim,
-        server::{Grants, Phase},
+        server::{Phase, QuarantineState},
     },
     timing::RENEWAL_PAUSE,
 };
 
-/// The next part of a report, ready to be sent. The [`Reason`] is that of its last heartbeat.
-pub(crate) enum ReportPart {
+/// The next step of a report, ready to be sent. The [`Reason`] is that of its last heartbeat.
+pub(crate) enum ReportStep {
     /// Makes the server wait until this process has reclaimed its leases.
     Announcement(Call<Box<Heartbeat>>, Reason),
     /// Reads the revoked leases, which must not be reclaimed.
     Revocations(Request, Reason),
+    /// Stores this process's leases on the server again.
     Leases(Reclaims<Vec<OwnClaim>>, Reason),
     /// The heartbeat after which the server no longer awaits this process.
     Settlement(Call<Box<Heartbeat>>),
-    /// The only part, if the server knows all leases of this process.
+    /// The only step, if the server knows all leases of this process.
     Heartbeat(Call<Box<Heartbeat>>),
 }
 
-/// The first part of a report. Fails if the connection's epoch is over.
-pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportPart> {
+/// The first step of a report. Fails if the connection's epoch is over.
+pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportStep> {
     cx.ensure_current()?;
-    // A server knows a lease that has moved there with its slot only once it is reclaimed.
-    Ok(if cx.server.epoch.is_settled() && !cx.leases.recheck_unreclaimed(cx.shard()) {
-        ReportPart::Heartbeat(heartbeat::prepare(cx, reason))
-    } else if !cx.server.epoch.has_response() && cx.has_leases() {
-        ReportPart::Announcement(heartbeat::prepare(cx, Reason::Announce), reason)
-    } else {
-        leases(cx, reason)
-    })
+    // Even in a settled epoch, a lease that has moved here with its slot must be reclaimed.
+    let knows_all = cx.server.epoch.is_settled() && !cx.leases.recheck_unreclaimed(cx.shard());
+    if knows_all {
+        return Ok(ReportStep::Heartbeat(heartbeat::prepare(cx, reason)));
+    }
+
+    let must_announce = !cx.server.epoch.has_response() && cx.has_leases();
+    if must_announce {
+        return Ok(ReportStep::Announcement(heartbeat::prepare(cx, Reason::Announce), reason));
+    }
+    Ok(leases(cx, reason))
 }
 
-/// The part after the announcement: the revocations, if some are unread.
-pub(crate) fn revocations(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
+/// The step after the announcement: the revocations, if some are unread.
+pub(crate) fn revocations(cx: &mut Context<'_>, reason: Reason) -> ReportStep {
     if cx.server.revoked.has_unread() {
-        return ReportPart::Revocations(copying::request(cx, &[]), reason);
+        return ReportStep::Revocations(copying::request(cx, &[]), reason);
     }
     leases(cx, reason)
 }
 
-/// The part after the revocations: the leases, if there are any to reclaim.
-pub(crate) fn leases(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
+/// The step after the revocations: the leases, if there are any to reclaim.
+pub(crate) fn leases(cx: &mut Context<'_>, reason: Reason) -> ReportStep {
     let reclaims = reclaim::own(cx);
     if reclaims.calls.is_empty() {
         settlement(cx, reason)
     } else {
-        ReportPart::Leases(reclaims, reason)
+        ReportStep::Leases(reclaims, reason)
     }
 }
 
-pub(crate) fn settlement(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
-    ReportPart::Settlement(heartbeat::prepare(cx, reason))
+/// The last step: the heartbeat that declares all leases reclaimed.
+pub(crate) fn settlement(cx: &mut Context<'_>, reason: Reason) -> ReportStep {
+    ReportStep::Settlement(heartbeat::prepare(cx, reason))
 }
 
 /// Records that the server knows all leases of this process. Returns a request for missing pieces
-/// of other manifests, which is urgent since this process may be the only witness of the next
-/// restart.
+/// of other manifests, which is urgent: if the server restarts again, this process may be the only
+/// one that can restore them.
 pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
     cx.server.epoch.advance(Phase::Settled);
-    cx.server.epoch.settlement.get_or_insert(cx.now);
-    cx.server.settled_since = cx.server.epoch.status.since;
+    cx.server.epoch.settled_at.get_or_insert(cx.now);
+    cx.server.settled_epoch_start = cx.server.epoch.status.epoch_start;
 
     warn_of_awaited(cx);
     copying::request_missing(cx)
@@ -90,13 +95,14 @@ pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
     let status = &epoch.status;
     let left = status.left();
 
-    let is_prolonged = status.grants() == Grants::Awaits
-        && status.earliest_end <= status.sent
-        && left > RENEWAL_PAUSE;
-    if is_prolonged && !epoch.has_logged_awaited {
+    let is_past_earliest_end = status.earliest_end <= status.sent;
+    let is_prolonged =
+        status.quarantine_state() == QuarantineState::AwaitsProcesses && is_past_earliest_end;
+    let ends_soon = left <= RENEWAL_PAUSE;
+    if is_prolonged && !ends_soon && !epoch.has_logged_awaited {
         epoch.has_logged_awaited = true;
-        let awaited = status.awaited;
-        let sample = status.awaited_sample.clone();
-        cx.log(Log::Awaits { awaited, sample, left });
+        let awaited_count = status.awaited;
+        let awaited_sample = status.awaited_sample.clone();
+        cx.log(Log::QuarantineProlonged { left, awaited_count, awaited_sample });
     }
 }

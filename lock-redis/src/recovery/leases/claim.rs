@@ -1,4 +1,7 @@
-//! A lease on one key, encoded as an argument of `reclaim.lua`.
+//! [`Claim`]: a lease on one key, in the form in which it is sent to `reclaim.lua`.
+//!
+//! To *reclaim* a lease is to store it again on a server that may have lost it. Claims are built
+//! from this process's lease table, and from the manifests of absent processes.
 
 use std::time::Duration;
 
@@ -7,10 +10,10 @@ use crate::{args::micros, scripts::constants};
 /// All that a server needs to store a lease on one key again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
-    /// The Redis key of the record.
-    pub(crate) key: String,
-    /// The lease's id, minimum hold and holder, as the record stores them.
-    pub(crate) holder: String,
+    /// The Redis key of the *record*, the value in which the server stores the lock.
+    pub(crate) record: String,
+    /// The lease's id, minimum hold and holder, separated by spaces, as the record stores them.
+    pub(crate) identity: String,
     pub(crate) token: u64,
     /// The time until the lease expires.
     pub(crate) left: Duration,
@@ -20,10 +23,12 @@ pub(crate) struct Claim {
     pub(crate) mode: String,
 }
 
-/// The state in which a lease is reclaimed. `was_used` means that its holder has relied on it in
-/// this epoch, and does not know yet whether that was safe.
+/// The state in which a lease is reclaimed.
+///
+/// `was_used` means that the holder kept working after the server may have lost the lease, and so
+/// must be told if the key was granted to another process meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claimed {
+pub(crate) enum ClaimState {
     Held,
     /// Held, and its slot came from another server, which may have lost it.
     Moved,
@@ -38,12 +43,12 @@ pub(crate) enum Claimed {
     Released,
 }
 
-impl Claimed {
+impl ClaimState {
     pub(crate) const fn is_held(self) -> bool {
         matches!(self, Self::Held | Self::Moved)
     }
 
-    /// Whether it matters to the holder if the key was granted in this epoch.
+    /// Whether the holder has relied on the lease since the server may have lost it.
     pub(crate) const fn was_used(self) -> bool {
         match self {
             Self::Held | Self::Moved => true,
@@ -54,25 +59,30 @@ impl Claimed {
 }
 
 impl Claim {
+    /// The lease id, in hex.
     pub(crate) fn id(&self) -> &str {
-        self.holder.split(' ').next().unwrap_or_default()
+        self.identity.split(' ').next().unwrap_or_default()
     }
 
-    /// The claim's arguments for `reclaim.lua`.
-    pub(crate) fn args(&self, claimed: Claimed) -> [String; 3] {
-        let used = match claimed {
-            Claimed::Moved => constants::USED_BEFORE_MIGRATION,
-            _ if claimed.was_used() => constants::USED_IN_EPOCH,
+    /// The claim's three arguments for `reclaim.lua`: its identity, its numbers and its mode.
+    pub(crate) fn args(&self, state: ClaimState) -> [String; 3] {
+        let usage = match state {
+            ClaimState::Moved => constants::USED_BEFORE_MIGRATION,
+            _ if state.was_used() => constants::USED_IN_EPOCH,
             _ => constants::USED_EARLIER,
         };
-        let state = match claimed {
-            Claimed::Held | Claimed::Moved => constants::STATE_HELD,
-            Claimed::OnHold { .. } => constants::STATE_ON_HOLD,
-            Claimed::Releasing { .. } => constants::STATE_RELEASING,
-            Claimed::Released => constants::STATE_RELEASED,
+        let state_code = match state {
+            ClaimState::Held | ClaimState::Moved => constants::STATE_HELD,
+            ClaimState::OnHold { .. } => constants::STATE_ON_HOLD,
+            ClaimState::Releasing { .. } => constants::STATE_RELEASING,
+            ClaimState::Released => constants::STATE_RELEASED,
         };
-        let numbers =
-            format!("{} {} {} {state} {used}", self.token, micros(self.left), micros(self.age));
-        [self.holder.clone(), numbers, self.mode.clone()]
+        let numbers = format!(
+            "{} {} {} {state_code} {usage}",
+            self.token,
+            micros(self.left),
+            micros(self.age)
+        );
+        [self.identity.clone(), numbers, self.mode.clone()]
     }
 }

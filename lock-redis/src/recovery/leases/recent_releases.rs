@@ -9,21 +9,21 @@ use std::{collections::HashMap, ops::Range, time::Duration};
 use foldhash::fast::RandomState;
 use leasehold::{Mode, Timestamp};
 
-use super::{
-    claim::Claim,
-    lease::{Keys, Lease},
-};
+use super::{claim::Claim, key_set::KeySet, lease::Lease};
 use crate::args::mode;
 
 /// The maximum number of releases to reclaim.
 const MAX_RELEASES: usize = 4096;
 
-/// Releases to replay after a data loss. Their data is copied, so that the holder frees a lease's
-/// allocations, and its next lease reuses them from the allocator's cache.
+/// Releases to replay after a data loss.
+///
+/// Their strings are copied into one buffer, instead of being shared with the lease. So the holder
+/// frees a lease's allocations, and its next lease reuses them from the allocator's cache.
 #[derive(Debug, Default)]
 pub(super) struct RecentReleases {
     /// Oldest first.
     releases: Vec<KeyRelease>,
+    /// The strings of all releases, which refer to them by their ranges.
     text: String,
 }
 
@@ -33,39 +33,43 @@ struct KeyRelease {
     /// The range of the record's Redis key in `text`.
     record: Range<usize>,
     /// The range of the lease's id, minimum hold and holder in `text`.
-    claim: Range<usize>,
+    identity: Range<usize>,
     shard: usize,
     token: u64,
-    mode_and_permits: (Mode, u32),
+    mode: Mode,
+    permits: u32,
     /// When the lease began.
     since: Timestamp,
-    /// See [`Lease::recorded`].
-    recorded: Option<Timestamp>,
-    hold_ends: Timestamp,
-    /// When it would have ended without the release.
+    /// See [`Lease::first_grant_arrived`].
+    first_grant_arrived: Option<Timestamp>,
+    /// Until when the key stays locked despite the release.
+    min_hold_ends: Timestamp,
+    /// When the lease would have ended without the release.
     until: Timestamp,
 }
 
 impl RecentReleases {
-    /// Adds the release of these keys of a lease, which keeps them for its minimum `hold`.
-    pub(super) fn push(&mut self, lease: &Lease, keys: Keys, hold: Duration) {
+    /// Adds the release of these keys of a lease, which keeps them for `min_hold`.
+    pub(super) fn push(&mut self, lease: &Lease, keys: KeySet, min_hold: Duration) {
         if self.releases.len() >= 2 * MAX_RELEASES {
             // No clock is read on this path: the time of the grant is recent enough.
             self.compact(lease.since);
         }
 
-        let claim = append(&mut self.text, lease.args.claim());
+        let identity = append(&mut self.text, lease.args.claim());
+        let (mode, permits) = lease.mode_and_permits();
         for record in lease.records(keys) {
             self.releases.push(KeyRelease {
                 record: append(&mut self.text, record),
-                claim: claim.clone(),
+                identity: identity.clone(),
                 shard: lease.shard,
                 token: lease.token.get(),
-                mode_and_permits: lease.mode_and_permits(),
+                mode,
+                permits,
                 since: lease.since,
-                recorded: lease.recorded,
-                hold_ends: lease.since + hold,
-                until: lease.until.max(lease.since + lease.hold()),
+                first_grant_arrived: lease.first_grant_arrived,
+                min_hold_ends: lease.since + min_hold,
+                until: lease.until.max(lease.since + lease.min_hold()),
             });
         }
     }
@@ -73,32 +77,32 @@ impl RecentReleases {
     /// The releases to reclaim on this server, except those still within their minimum hold.
     pub(super) fn claims(&mut self, shard: usize, now: Timestamp) -> Vec<Claim> {
         self.compact(now);
-        let ended = self
-            .releases
-            .iter()
-            .filter(|release| release.shard == shard && release.hold_ends <= now);
-        ended
-            .map(|release| Claim {
-                key: self.text[release.record.clone()].to_owned(),
-                holder: self.text[release.claim.clone()].to_owned(),
-                token: release.token,
-                left: Duration::ZERO,
-                age: now.since(release.since),
-                mode: mode(release.mode_and_permits.0, release.mode_and_permits.1),
-            })
-            .collect()
+        let is_due = |release: &&KeyRelease| release.shard == shard && release.min_hold_ends <= now;
+        self.releases.iter().filter(is_due).map(|release| self.claim_of(release, now)).collect()
+    }
+
+    fn claim_of(&self, release: &KeyRelease, now: Timestamp) -> Claim {
+        Claim {
+            record: self.text[release.record.clone()].to_owned(),
+            identity: self.text[release.identity.clone()].to_owned(),
+            token: release.token,
+            left: Duration::ZERO,
+            age: now.since(release.since),
+            mode: mode(release.mode, release.permits),
+        }
     }
 
     /// Forgets the releases of leases that this server has first granted after `confirmed_until`.
-    pub(super) fn forget(&mut self, shard: usize, confirmed_until: Timestamp) {
+    pub(super) fn forget_unconfirmed(&mut self, shard: usize, confirmed_until: Timestamp) {
         self.releases.retain(|release| {
-            !(release.shard == shard && release.recorded > Some(confirmed_until))
+            let is_unconfirmed = release.first_grant_arrived > Some(confirmed_until);
+            release.shard != shard || !is_unconfirmed
         });
     }
 
     /// Forgets the releases of leases that were requested from this server after `instant`.
     pub(super) fn forget_since(&mut self, shard: usize, instant: Timestamp) {
-        self.releases.retain(|release| !(release.shard == shard && release.since > instant));
+        self.releases.retain(|release| release.shard != shard || release.since <= instant);
     }
 
     /// Forgets all releases once their leases would have ended anyway.
@@ -108,30 +112,43 @@ impl RecentReleases {
         }
     }
 
-    /// Keeps the releases that still matter: the latest ones of leases that would not have ended
-    /// yet. An exclusive one covers the earlier ones of its key that would have ended no later.
+    /// Keeps only the releases that still matter, and rebuilds `text` from them.
     fn compact(&mut self, now: Timestamp) {
-        let mut covered = HashMap::with_capacity_and_hasher(MAX_RELEASES, RandomState::default());
-        let is_uncovered = |release: &&KeyRelease| {
-            let until = covered.entry(&self.text[release.record.clone()]).or_default();
-            let is_uncovered = release.until > *until;
-            if is_uncovered && release.mode_and_permits.0.is_exclusive() {
-                *until = release.until;
-            }
-            is_uncovered
-        };
-
-        let live = self.releases.iter().rev().filter(|release| release.until > now);
-        let kept: Vec<_> = live.filter(is_uncovered).take(MAX_RELEASES).collect();
+        let kept = self.worth_keeping(now);
 
         let mut text = String::with_capacity(self.text.capacity());
         let mut releases = Vec::with_capacity(self.releases.capacity());
         releases.extend(kept.into_iter().rev().map(|release| KeyRelease {
             record: append(&mut text, &self.text[release.record.clone()]),
-            claim: append(&mut text, &self.text[release.claim.clone()]),
+            identity: append(&mut text, &self.text[release.identity.clone()]),
             ..*release
         }));
         *self = Self { releases, text };
+    }
+
+    /// The latest releases whose leases would not have ended yet, newest first. The release of an
+    /// exclusive lease supersedes the earlier ones of its key that would have ended no later.
+    fn worth_keeping(&self, now: Timestamp) -> Vec<&KeyRelease> {
+        let mut superseded_until_by_record =
+            HashMap::with_capacity_and_hasher(MAX_RELEASES, RandomState::default());
+        let mut kept = Vec::new();
+
+        for release in self.releases.iter().rev().filter(|release| release.until > now) {
+            let record = &self.text[release.record.clone()];
+            let superseded_until = superseded_until_by_record.entry(record).or_default();
+            if release.until <= *superseded_until {
+                continue;
+            }
+
+            if release.mode.is_exclusive() {
+                *superseded_until = release.until;
+            }
+            kept.push(release);
+            if kept.len() == MAX_RELEASES {
+                break;
+            }
+        }
+        kept
     }
 }
 
@@ -169,6 +186,7 @@ mod tests {
             push(&mut recent, &busy);
         }
 
+        // Of `both`, only the key "a" remains, and of `busy` only its last release.
         let kept = claims(&both).take(1).chain(reads.iter().flat_map(claims)).chain(claims(&busy));
         assert_eq!(recent.claims(0, Timestamp::ORIGIN), kept.collect::<Vec<_>>());
         assert_eq!(recent.claims(0, busy.until), []);

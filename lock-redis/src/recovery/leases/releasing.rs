@@ -1,20 +1,22 @@
 //! Records releases in the lease table. A server that has lost a release would keep its key locked,
 //! so releases are reclaimed too.
 //!
-//! `releasing` runs before a release is sent, and `released` with its response. The keys of a lease
-//! are released one by one, and [`Keys`] is a bit set of them. A lease leaves the table when all
-//! are acknowledged and its minimum hold is over.
+//! [`Leases::begin_release`] runs before a release is sent, and [`Leases::finish_release`] with its
+//! response. The keys of a lease are released one by one. The lease leaves the table when all these
+//! releases are acknowledged and its minimum hold is over.
 
 use std::{collections::hash_map::Entry, sync::Arc, time::Duration};
 
 use leasehold::{LeaseId, LockKey, Timestamp};
 
 use super::{
-    lease::{Keys, Lease, LeaseState, Loss, Release, Storage},
+    key_set::KeySet,
+    lease::{Lease, LeaseState, Loss, Release, Storage},
     table::Leases,
 };
 use crate::{
     args::{AsGranted, micros},
+    recovery::ServerTime,
     reply::ReleaseReply,
 };
 
@@ -43,33 +45,39 @@ pub(crate) struct ReleaseContext {
 
 impl Leases {
     /// Records the release of one key before it is sent or retried.
-    pub(crate) fn releasing(&mut self, id: LeaseId, key: &LockKey, now: Timestamp) -> Releasing {
+    pub(crate) fn begin_release(
+        &mut self,
+        id: LeaseId,
+        key: &LockKey,
+        now: Timestamp,
+    ) -> Releasing {
         self.has_changed = true;
         let Some(lease) = self.all.get_mut(&id) else { return Releasing::default() };
         let shard = lease.shard;
-        let key = lease.bit(key);
-        let is_published = lease.is_held() && lease.coverage.sent;
-        if lease.keys & key != 0 {
-            lease.begin_release(key, now);
+        let key = lease.key_set_of(key);
+        let was_listed = lease.is_held() && lease.coverage.was_sent;
+        // On a retry, the key is no longer among the held ones.
+        if lease.keys.overlaps(key) {
+            lease.mark_as_releasing(key, now);
         }
 
-        let may_delete =
-            key != 0 && lease.may_delete && matches!(lease.state, LeaseState::Releasing(_));
+        let holds_no_key = matches!(lease.state, LeaseState::Releasing(_));
+        let may_delete = !key.is_empty() && lease.may_delete && holds_no_key;
         let deletes =
             may_delete.then(|| AsGranted { args: Arc::clone(&lease.args), token: lease.token });
 
-        if is_published {
+        if was_listed {
             self.outdated.insert(shard);
         }
 
-        let empties_manifest = is_published
-            && !self.all_held().any(|lease| lease.shard == shard && lease.coverage.sent);
+        let is_listed = |lease: &Lease| lease.shard == shard && lease.coverage.was_sent;
+        let empties_manifest = was_listed && !self.all_held().any(is_listed);
         Releasing { empties_manifest, deletes, is_tracked: true }
     }
 
     /// Records that the release of one key was acknowledged. `now` is lazy, since few responses
     /// need it.
-    pub(crate) fn released(
+    pub(crate) fn finish_release(
         &mut self,
         id: LeaseId,
         key: &LockKey,
@@ -78,39 +86,48 @@ impl Leases {
     ) -> ReleaseContext {
         let Entry::Occupied(mut row) = self.all.entry(id) else { return ReleaseContext::default() };
         let lease = row.get_mut();
-        let key = lease.bit(key);
-        let is_early =
-            matches!(reply, ReleaseReply::UnknownId { at } if lease.would_last(now(), at));
+        let key = lease.key_set_of(key);
+        let is_early = match reply {
+            ReleaseReply::UnknownId { at } => lease.would_last(now(), at),
+            _ => false,
+        };
         let Some(release) = lease.state.release_mut() else { return ReleaseContext::default() };
 
-        let is_first_response = release.pending & key != 0;
+        let is_first_response = release.pending.overlaps(key);
         let context = ReleaseContext {
             was_reclaimed: is_first_response && release.was_reclaimed,
             was_missed: lease.loss == Some(Loss::Missed),
             is_early: is_first_response && is_early && !release.may_be_lost,
         };
 
-        release.pending &= !key;
-        if is_first_response && release.pending == 0 {
-            let keys = release.keys;
-            let hold = lease.hold();
-            self.recent_releases.push(lease, keys, hold);
-            if !hold.is_zero() && lease.hold_ends(now()).is_some() {
-                return context;
-            }
-            match lease.is_held() {
-                true => lease.state = LeaseState::Held,
-                false => drop(row.remove()),
-            }
+        release.pending = release.pending.without(key);
+        let was_last_pending = is_first_response && release.pending.is_empty();
+        if !was_last_pending {
+            return context;
+        }
+
+        let keys = release.keys;
+        let min_hold = lease.min_hold();
+        self.recent_releases.push(lease, keys, min_hold);
+
+        // A minimum hold stays in the table, since it must be reclaimed too.
+        if !min_hold.is_zero() && lease.min_hold_ends(now()).is_some() {
+            return context;
+        }
+        if lease.is_held() {
+            // The lease's other keys are still held.
+            lease.state = LeaseState::Held;
+        } else {
+            row.remove();
         }
         context
     }
 
     /// Ends a lease that no caller has received, with its minimum hold.
-    pub(crate) fn abandoned(&mut self, id: LeaseId) {
+    pub(crate) fn abandon(&mut self, id: LeaseId) {
         if let Some(lease) = self.remove(id) {
-            let released = lease.state.release().map_or(0, |release| release.keys);
-            self.recent_releases.push(&lease, lease.keys | released, Duration::ZERO);
+            let released = lease.state.release().map_or(KeySet::EMPTY, |release| release.keys);
+            self.recent_releases.push(&lease, lease.keys.union(released), Duration::ZERO);
         }
     }
 }
@@ -118,20 +135,20 @@ impl Leases {
 impl Lease {
     /// Treats the held keys of an expired lease as released, so that their minimum hold is
     /// reclaimed.
-    pub(super) fn keep_only_hold(&mut self) {
+    pub(super) fn keep_only_min_hold(&mut self) {
         let keys = self.keys;
-        self.begin_release(keys, self.until);
+        self.mark_as_releasing(keys, self.until);
         if let Some(release) = self.state.release_mut() {
-            release.pending &= !keys;
+            release.pending = release.pending.without(keys);
             release.is_stored = self.storage == Storage::Stored;
         }
     }
 
-    /// Moves a key from the held keys to those that are being released.
-    fn begin_release(&mut self, key: Keys, now: Timestamp) {
+    /// Moves these keys from the held ones to those that are being released.
+    fn mark_as_releasing(&mut self, keys: KeySet, now: Timestamp) {
         let mut release = self.state.release().copied().unwrap_or(Release {
-            keys: 0,
-            pending: 0,
+            keys: KeySet::EMPTY,
+            pending: KeySet::EMPTY,
             began: now,
             began_on_shard: self.shard,
             is_stored: false,
@@ -139,24 +156,29 @@ impl Lease {
             may_be_lost: false,
         });
 
-        release.keys |= key;
-        release.pending |= key;
+        release.keys = release.keys.union(keys);
+        release.pending = release.pending.union(keys);
         release.began = now;
 
-        self.keys &= !key;
-        self.state = match self.keys {
-            0 => LeaseState::Releasing(release),
-            _ => LeaseState::PartlyReleased(release),
+        self.keys = self.keys.without(keys);
+        self.state = if self.keys.is_empty() {
+            LeaseState::Releasing(release)
+        } else {
+            LeaseState::PartlyReleased(release)
         };
 
+        // A retried release that finds no record can report success only until the lease's expiry.
+        let has_time_to_retry = now + self.ttl / 2 < self.until;
         // The record of a published lease must remember its release, or other processes could
-        // reclaim it. A retry that finds no record can report success only until the expiry.
-        self.may_delete &= !self.coverage.sent && now + self.ttl / 2 < self.until;
+        // reclaim the lease.
+        if self.coverage.was_sent || !has_time_to_retry {
+            self.may_delete = false;
+        }
     }
 
     /// Whether the lease would still be live without its release, both at the local time `now` and
     /// at the server's time `at`. The token serves as the server's time of the grant.
-    fn would_last(&self, now: Timestamp, at: u64) -> bool {
+    fn would_last(&self, now: Timestamp, at: ServerTime) -> bool {
         let age = at.saturating_sub(self.token.get());
         now < self.until && age < micros(self.until.since(self.since))
     }
@@ -173,14 +195,14 @@ mod tests {
         let now = Timestamp::ORIGIN;
         let id = both.args.request.id();
         let keys = both.args.request.keys().to_vec();
-        leases.granted(both);
+        leases.record_grant(both);
 
         for (key, stays_held) in keys.iter().zip([true, false]) {
-            leases.releasing(id, key, now);
+            leases.begin_release(id, key, now);
             assert!(leases.has_any(0, now) && leases.are_consistent());
             assert_eq!(leases.held(id).is_some(), stays_held);
 
-            leases.released(id, key, ReleaseReply::Released, || now);
+            leases.finish_release(id, key, ReleaseReply::Released, || now);
             assert!(leases.are_consistent());
             assert_eq!(leases.has_any(0, now), stays_held);
         }

@@ -1,46 +1,56 @@
-//! Consecutive pieces of one manifest.
+//! [`Pieces`]: a run of consecutive pieces of one manifest.
+//!
+//! A manifest lists a process's leases in an append-only log of texts, its *pieces*, which are
+//! numbered from 1. The oldest ones are dropped when they are outdated. `text.rs` has their format.
 
 use std::{collections::VecDeque, ops::RangeInclusive};
 
-/// Numbered pieces, without a gap. The first that was ever written has the number 1.
+/// Numbered pieces, without a gap.
 #[derive(Debug, Default)]
 pub(crate) struct Pieces {
-    /// The number of pieces before the first one that is kept.
+    /// How many pieces came before the first one that is kept.
     dropped: u64,
     texts: VecDeque<String>,
 }
 
 impl Pieces {
-    pub(crate) const fn first(&self) -> u64 {
+    pub(crate) const fn first_number(&self) -> u64 {
         self.dropped + 1
     }
 
-    /// The number of the last piece, or `first() - 1` if there is none.
-    pub(crate) fn last(&self) -> u64 {
+    /// The number of the last piece. If there is none, `first_number()..=last_number()` is empty.
+    pub(crate) fn last_number(&self) -> u64 {
         self.dropped + self.texts.len() as u64
     }
 
     pub(crate) fn has_all(&self, numbers: &RangeInclusive<u64>) -> bool {
-        numbers.is_empty() || (self.first() <= *numbers.start() && *numbers.end() <= self.last())
+        let kept = self.first_number()..=self.last_number();
+        numbers.is_empty() || (kept.contains(numbers.start()) && kept.contains(numbers.end()))
     }
 
-    /// The pieces from this number on, each with its number. None if that one is missing.
-    pub(crate) fn from(&self, number: u64) -> impl Iterator<Item = (u64, &str)> {
-        let skipped =
-            number.checked_sub(self.first()).and_then(|count| usize::try_from(count).ok());
-        let skipped = skipped.unwrap_or(usize::MAX).min(self.texts.len());
-        (number..).zip(self.texts.range(skipped..).map(String::as_str))
+    /// The pieces from this number on, each with its number. Yields nothing if the piece with this
+    /// number is missing.
+    pub(crate) fn starting_at(&self, number: u64) -> impl Iterator<Item = (u64, &str)> {
+        let start = self.index_of(number).unwrap_or(self.texts.len());
+        (number..).zip(self.texts.range(start..).map(String::as_str))
     }
 
-    /// Adds the piece with this number. After a gap, the earlier ones are dropped.
+    fn index_of(&self, number: u64) -> Option<usize> {
+        let index = usize::try_from(number.checked_sub(self.first_number())?).ok()?;
+        (index < self.texts.len()).then_some(index)
+    }
+
+    /// Adds the piece with this number. Unless it follows the last piece, all others are dropped.
     pub(crate) fn push(&mut self, number: u64, text: String) {
-        if number != self.last() + 1 {
+        if number != self.last_number() + 1 {
             *self = Self { dropped: number.saturating_sub(1), texts: VecDeque::new() };
         }
         self.texts.push_back(text);
     }
 
     pub(crate) fn pop_first(&mut self) -> Option<String> {
-        self.texts.pop_front().inspect(|_| self.dropped += 1)
+        let text = self.texts.pop_front()?;
+        self.dropped += 1;
+        Some(text)
     }
 }

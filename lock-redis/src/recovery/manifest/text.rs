@@ -1,35 +1,54 @@
-//! The text format of a manifest, which lists a process's leases.
+//! The text format of a manifest, which lists a process's leases so that others can reclaim them.
 //!
-//! A manifest is a head and numbered pieces. The head is one line,
-//! `n1 <written> <setup> <number> <rest> <kind><first>x<last>`, whose first three words the server
-//! writes. `number` is the writer's clock, `rest` is for how long all its leases may last, and
-//! `kind` is `plain` or `records`. Times are µs.
+//! A manifest is a *head* and numbered *pieces*. All times are in µs. The head is one line:
 //!
-//! A piece never changes. It has two lines for each key of a lease: `<token> <until> <ahead>
-//! <since> <mode> <claim>`, and the Redis key. The lease ends at `until` on the writer's clock, or
-//! `ahead` after the head was written if that is later. A line `-<id>` marks a lease as ended. The
-//! last piece that lists an id overrides all earlier ones.
+//! ```text
+//! n1 <written> <setup> <number> <rest> <kind><first>x<last>
+//! ```
 //!
-//! A head without `<first>x<last>` begins an *inline* manifest, which is read but never written.
-//! Its leases follow the head, each as `<token> <left> <age> <mode> <claim>` and the name of its
-//! key, with times that count from `written`. Its `rest` is only for leases that it does not list.
+//! - The server writes the first three words: the format's version, its own time, and the setup.
+//! - `number` is the time on the writing process's clock, which also orders its heads.
+//! - `rest` is for how long after `written` any of the leases may last.
+//! - `kind` is `plain` or `records`, and `first` and `last` are the numbers of the pieces.
+//!
+//! A piece never changes. It has two lines for each key of a lease, or one for an ended lease:
+//!
+//! ```text
+//! <token> <until> <ahead> <since> <mode> <id, minimum hold and holder>
+//! <Redis key>
+//! -<id of an ended lease>
+//! ```
+//!
+//! The lease began at `since` and ends at `until`, on the writing process's clock. To allow for
+//! renewals, it lasts at least for `ahead` after the head was written. The last piece that names an
+//! id overrides all earlier ones.
+//!
+//! A head without `<first>x<last>` begins an *inline* manifest, an older format that is only read.
+//! Its leases follow the head, each as `<token> <left> <age> <mode> <id, minimum hold and holder>`
+//! and the Redis key, with times that count from `written`. Its `rest` is only for leases that it
+//! does not list.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use leasehold::{LeaseId, Timestamp};
 
-use crate::{args::micros, config::Stores, recovery::leases::Claim};
+use crate::{
+    args::micros,
+    config::Stores,
+    recovery::{ServerTime, leases::Claim},
+};
 
 /// The lines of a claim in a piece that is written at `now`. Neither keys nor holders contain line
 /// ends.
 pub(crate) fn lines(claim: &Claim, now: Timestamp, ahead: Duration) -> String {
-    let Claim { token, mode, holder, key, left, age } = claim;
-    let [until, since] = [now + *left, now.before(*age)].map(number);
-    format!("{token} {until} {} {since} {mode} {holder}\n{key}\n", micros(ahead))
+    let Claim { token, mode, identity, record, left, age } = claim;
+    let until = to_micros(now + *left);
+    let since = to_micros(now.before(*age));
+    format!("{token} {until} {} {since} {mode} {identity}\n{record}\n", micros(ahead))
 }
 
 /// Converts a local instant to µs, as stored in manifests.
-pub(crate) const fn number(instant: Timestamp) -> u64 {
+pub(crate) const fn to_micros(instant: Timestamp) -> u64 {
     instant.as_nanos() / 1_000
 }
 
@@ -38,7 +57,7 @@ pub(crate) fn removal(id: LeaseId) -> String {
     format!("-{}\n", id.expose_hex())
 }
 
-/// Formats the client's part of a head, which starts at `number`.
+/// Formats the part of a head that this process writes: the words from `<number>` on.
 pub(crate) fn head(
     number: u64,
     rest: Duration,
@@ -49,21 +68,21 @@ pub(crate) fn head(
     format!("{number} {} {kind}{}x{}\n", micros(rest), pieces.start(), pieces.end())
 }
 
-/// A parsed manifest.
+/// A parsed head. The module's documentation describes the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Manifest<'a> {
-    written: u64,
+    written: ServerTime,
     pub(crate) number: u64,
     rest: u64,
     /// `None` for an inline manifest.
     pub(crate) pieces: Option<RangeInclusive<u64>>,
     /// The leases of an inline manifest.
-    lines: &'a str,
+    inline_leases: &'a str,
 }
 
 impl<'a> Manifest<'a> {
     pub(crate) fn read(text: &'a str) -> Option<Self> {
-        let (head, lines) = text.strip_prefix("n1 ")?.split_once('\n')?;
+        let (head, inline_leases) = text.strip_prefix("n1 ")?.split_once('\n')?;
         let [written, _setup, number, rest, kind] = head.split(' ').collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -76,11 +95,11 @@ impl<'a> Manifest<'a> {
         let written = written.parse().ok()?;
         let number = number.parse().ok()?;
         let rest = rest.parse().ok()?;
-        Some(Self { written, number, rest, pieces, lines })
+        Some(Self { written, number, rest, pieces, inline_leases })
     }
 
     /// Whether `rest` has elapsed at the server time `now`.
-    pub(crate) const fn has_expired(&self, now: u64) -> bool {
+    pub(crate) const fn has_expired(&self, now: ServerTime) -> bool {
         now >= self.written.saturating_add(self.rest)
     }
 
@@ -89,46 +108,61 @@ impl<'a> Manifest<'a> {
     pub(crate) fn claims<'p>(
         &self,
         pieces: impl Iterator<Item = &'p str>,
-        now: u64,
+        now: ServerTime,
     ) -> Option<Vec<Claim>> {
-        let passed = now.saturating_sub(self.written);
+        let mut claims = self.inline_claims()?;
 
-        // An inline manifest has its leases right after the head.
-        let mut claims = Vec::new();
-        let mut lines = self.lines.lines();
-        while let Some(line) = lines.next() {
-            let ([token, left, age], rest) = numbers(line)?;
-            claims.push(claim(token, left, age, passed, rest, lines.next()?)?);
-        }
-
-        // The last piece that lists an id overrides all earlier ones.
+        // The last piece that names an id overrides all earlier ones.
         let mut latest = BTreeMap::new();
         for piece in pieces {
-            let mut lines = piece.lines();
-            let mut named = BTreeMap::<_, Vec<_>>::new();
-            while let Some(line) = lines.next() {
-                if let Some(id) = line.strip_prefix('-') {
-                    named.entry(id.to_owned()).or_default();
-                    continue;
-                }
-
-                let ([token, until, ahead, since], rest) = numbers(line)?;
-                let left = until.saturating_sub(self.number).max(ahead);
-                let age = self.number.saturating_sub(since);
-                let claim = claim(token, left, age, passed, rest, lines.next()?)?;
-                named.entry(claim.id().to_owned()).or_default().push(claim);
-            }
+            let named = self.read_piece(piece)?;
             latest.extend(named);
         }
-
         claims.extend(latest.into_values().flatten());
+
+        let passed = Duration::from_micros(now.saturating_sub(self.written));
+        for claim in &mut claims {
+            claim.left = claim.left.saturating_sub(passed);
+            claim.age = claim.age.saturating_add(passed);
+        }
         claims.retain(|claim| !claim.left.is_zero());
         Some(claims)
+    }
+
+    /// The claims that follow the head of an inline manifest, as of the time it was written.
+    fn inline_claims(&self) -> Option<Vec<Claim>> {
+        let mut claims = Vec::new();
+        let mut lines = self.inline_leases.lines();
+        while let Some(line) = lines.next() {
+            let ([token, left, age], mode_and_identity) = leading_numbers(line)?;
+            claims.push(claim(token, left, age, mode_and_identity, lines.next()?)?);
+        }
+        Some(claims)
+    }
+
+    /// The claims in a piece by lease id, as of the time the head was written. A lease that has
+    /// ended has no claims.
+    fn read_piece(&self, piece: &str) -> Option<BTreeMap<String, Vec<Claim>>> {
+        let mut named = BTreeMap::<_, Vec<_>>::new();
+        let mut lines = piece.lines();
+        while let Some(line) = lines.next() {
+            if let Some(ended_id) = line.strip_prefix('-') {
+                named.entry(ended_id.to_owned()).or_default();
+                continue;
+            }
+
+            let ([token, until, ahead, since], mode_and_identity) = leading_numbers(line)?;
+            let left = until.saturating_sub(self.number).max(ahead);
+            let age = self.number.saturating_sub(since);
+            let claim = claim(token, left, age, mode_and_identity, lines.next()?)?;
+            named.entry(claim.id().to_owned()).or_default().push(claim);
+        }
+        Some(named)
     }
 }
 
 /// The numbers with which a line begins, and the rest of it.
-fn numbers<const N: usize>(mut line: &str) -> Option<([u64; N], &str)> {
+fn leading_numbers<const N: usize>(mut line: &str) -> Option<([u64; N], &str)> {
     let mut numbers = [0; N];
     for number in &mut numbers {
         let (word, rest) = line.split_once(' ')?;
@@ -138,16 +172,15 @@ fn numbers<const N: usize>(mut line: &str) -> Option<([u64; N], &str)> {
     Some((numbers, line))
 }
 
-/// Parses a claim from a manifest that was written `passed` ago. `rest` holds the mode and the
-/// holder.
-fn claim(token: u64, left: u64, age: u64, passed: u64, rest: &str, key: &str) -> Option<Claim> {
-    let (mode, holder) = rest.split_once(' ')?;
+/// Builds a claim from the parts of its two lines.
+fn claim(token: u64, left: u64, age: u64, mode_and_identity: &str, record: &str) -> Option<Claim> {
+    let (mode, identity) = mode_and_identity.split_once(' ')?;
     Some(Claim {
-        key: key.to_owned(),
-        holder: holder.to_owned(),
+        record: record.to_owned(),
+        identity: identity.to_owned(),
         token,
-        left: Duration::from_micros(left.saturating_sub(passed)),
-        age: Duration::from_micros(age.saturating_add(passed)),
+        left: Duration::from_micros(left),
+        age: Duration::from_micros(age),
         mode: mode.to_owned(),
     })
 }
@@ -156,8 +189,8 @@ fn claim(token: u64, left: u64, age: u64, passed: u64, rest: &str, key: &str) ->
 mod tests {
     use super::*;
 
-    /// Samples of the stored format: a manifest as `f339d2c` writes it, and the same in pieces.
-    const WHOLE: &str = "n1 5000000 cluster 7 0 records\n\
+    /// Samples of the stored format: an inline manifest, and the same leases in pieces.
+    const INLINE: &str = "n1 5000000 cluster 7 0 records\n\
         11 1000000 20 x 0a 0 - a label\thost\t1\nlh:{over}\n\
         12 9000000 30 s2.3 0b 0 - \t\t\na plain key\n";
     const HEAD: &str = "n1 5000000 cluster 1000000 9000000 records4x5\n";
@@ -170,8 +203,8 @@ mod tests {
 
     fn live_claim() -> Claim {
         Claim {
-            key: "a plain key".to_owned(),
-            holder: "0b 0 - \t\t".to_owned(),
+            record: "a plain key".to_owned(),
+            identity: "0b 0 - \t\t".to_owned(),
             token: 12,
             left: Duration::from_secs(7),
             age: Duration::from_micros(2_000_030),
@@ -186,7 +219,7 @@ mod tests {
 
     #[test]
     fn both_manifest_formats_yield_only_live_claims() {
-        assert_eq!(read(WHOLE, &[]), Some(vec![live_claim()]));
+        assert_eq!(read(INLINE, &[]), Some(vec![live_claim()]));
         assert_eq!(read(HEAD, &PIECES), Some(vec![live_claim()]));
     }
 
@@ -204,7 +237,7 @@ mod tests {
 
     #[test]
     fn truncated_manifest_or_unknown_version_is_rejected() {
-        assert_eq!(read(WHOLE.strip_suffix("a plain key\n").unwrap(), &[]), None);
-        assert_eq!(read(&WHOLE.replace("n1", "n2"), &[]), None);
+        assert_eq!(read(INLINE.strip_suffix("a plain key\n").unwrap(), &[]), None);
+        assert_eq!(read(&INLINE.replace("n1", "n2"), &[]), None);
     }
 }

@@ -11,9 +11,10 @@ use leasehold::{Result, Timestamp};
 
 use super::session::{RoundGuard, Session};
 use crate::recovery::decisions::{
+    Context,
     absent::{self, AbsentReclaim, AbsentReclaimStep},
     copying, epoch_check,
-    idle::{self, IdlePart},
+    idle::{self, IdleStep},
     reclaim,
 };
 
@@ -21,7 +22,11 @@ impl Session<'_> {
     /// Sends the regular heartbeat, and then does the work that can wait. The heartbeat is left out
     /// if this process has reported to a new epoch after `due`.
     pub(crate) async fn periodic_heartbeat(self, due: Option<Timestamp>) -> Result<()> {
-        if !due.is_some_and(|due| self.with(|cx| cx.server.epoch.has_just_settled(due))) {
+        let has_just_reported = match due {
+            Some(due) => self.with(|cx| cx.server.epoch.has_just_settled(due)),
+            None => false,
+        };
+        if !has_just_reported {
             self.renew_entry().await?;
         }
 
@@ -32,9 +37,10 @@ impl Session<'_> {
 
     /// Checks that the server is still there, is still a primary, and has kept its data.
     pub(crate) async fn check_epoch(self) {
-        let is_healthy = match self.send(self.with(epoch_check::request)).await {
+        let request = self.with(epoch_check::request);
+        let is_healthy = match self.send(request).await {
             Ok(length) if self.with(|cx| epoch_check::is_unchanged(cx, &length)) => true,
-            // The epoch looks different: send a heartbeat now. The regular check would ask the
+            // The epoch looks different: send a heartbeat now. The periodic one would ask the
             // Sentinels first, which may be silent.
             Ok(_) => self.renew_entry().await.is_ok(),
             Err(_) => false,
@@ -60,28 +66,30 @@ impl Session<'_> {
             // ever.
             let guard = self.lock_round_without_preempting().await?;
             let interruption = self.registration.round_lock_is_wanted.notified();
-            let last = match select(pin!(self.read_while_idle(&guard)), pin!(interruption)).await {
-                Either::Left((last, _)) => last,
+            let reads = self.read_while_idle(&guard);
+            let last_step = match select(pin!(reads), pin!(interruption)).await {
+                Either::Left((last_step, _)) => last_step,
+                // Another round needs the lock, so release it and start again afterwards.
                 Either::Right(_) => continue,
             };
 
-            let IdlePart::Report(report) = last else { return Ok(()) };
+            let IdleStep::Report(report) = last_step else { return Ok(()) };
             return self.report(&guard, report?).await;
         }
     }
 
     /// Makes the reads of an idle process. Returns a report if a heartbeat is needed after all.
-    async fn read_while_idle(self, _guard: &RoundGuard) -> IdlePart {
+    async fn read_while_idle(self, _guard: &RoundGuard) -> IdleStep {
         let mut next = self.with(idle::begin);
-        if let IdlePart::Registry(request, read) = next {
+        if let IdleStep::Registry(request, read) = next {
             let response = self.send(request).await;
             next = self.with(|cx| read.record_registry(cx, response));
         }
-        if let IdlePart::Epoch(request, read) = next {
+        if let IdleStep::Epoch(request, read) = next {
             let response = self.send(request).await;
             next = self.with(|cx| read.record_epoch(cx, response));
         }
-        if let IdlePart::Manifests(request, read) = next {
+        if let IdleStep::Manifests(request, read) = next {
             let response = self.send(request).await;
             next = self.with(|cx| read.record_manifests(cx, response));
         }
@@ -94,26 +102,24 @@ impl Session<'_> {
         let mut guard = self.lock_round().await?;
         let mut next = self.with(|cx| attempt.next_step(cx));
 
-        while let Some(part) = next {
-            next = match part {
-                AbsentReclaimStep::Manifests((request, names)) => {
+        while let Some(step) = next {
+            next = match step {
+                AbsentReclaimStep::ReadManifests((request, names)) => {
                     let response = self.send(request).await?;
                     self.with(|cx| attempt.record_manifests(cx, names, &response))?
                 }
-                AbsentReclaimStep::Slice(slice) => {
+                AbsentReclaimStep::ReclaimSlice(slice) => {
                     // A slice may take long, so other rounds get the lock meanwhile.
                     drop(guard);
                     let scripts = self.with(|cx| absent::scripts(cx, &slice));
-                    let sending = self.reclaim(
-                        scripts,
-                        |_, claims, response| attempt.record_claims(claims, response),
-                        |_| {},
-                    );
-                    let sent = sending.await;
+                    let record = |_: &mut Context<'_>, claims, response| {
+                        attempt.record_claims(claims, response)
+                    };
+                    let sent = self.reclaim(scripts, record, |_| ()).await;
                     guard = self.lock_round().await?;
                     self.with(|cx| attempt.record_slice(cx, sent))
                 }
-                AbsentReclaimStep::Progress(call) => {
+                AbsentReclaimStep::ReportProgress(call) => {
                     self.heartbeat(&guard, call, |cx| attempt.next_step(cx)).await?
                 }
             };
@@ -125,14 +131,15 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Reclaims the latest releases. Exclusion does not depend on them, so they come after the
-    /// heartbeat, and leave the server time for the work of other processes.
+    /// Replays the latest releases. Mutual exclusion does not depend on them, so they come after
+    /// the heartbeat, and leave the server time for the work of other processes.
     async fn reclaim_releases(self) -> Result<()> {
         let Some(scripts) = self.with(reclaim::releases) else { return Ok(()) };
-        // A release that fails on its key leaves only that key taken.
+        // The replies for single keys are ignored: a failure only leaves its key locked until the
+        // lease expires.
         self.reclaim(
             scripts,
-            |_, count, response| reclaim::read(response, count).map(drop),
+            |_, count, response| reclaim::parse_replies(response, count).map(drop),
             reclaim::complete,
         )
         .await
@@ -143,7 +150,8 @@ impl Session<'_> {
         loop {
             let guard = self.lock_round_without_preempting().await?;
             let Some(missing) = self.with(|cx| copying::request_missing(cx)) else { return Ok(()) };
-            if !self.copy(&guard, missing).await? {
+            let may_have_more = self.read_pieces(&guard, missing).await?;
+            if !may_have_more {
                 return Ok(());
             }
         }

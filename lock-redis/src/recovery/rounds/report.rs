@@ -1,5 +1,9 @@
-//! Reports to a server in three steps: the process announces itself so that the quarantine waits
-//! for it, reclaims its leases, and only then declares that it is done.
+//! Sends a *report*, which brings a server up to date with the leases of this process.
+//!
+//! Usually that is one heartbeat. In a new epoch, the process announces itself so that the
+//! quarantine waits for it, reclaims its leases, and only then declares that it is done.
+//! `decisions/report.rs` selects the steps. The rounds here send a report for a new connection, for
+//! a changed manifest, or to detect a flush.
 
 use std::sync::Arc;
 
@@ -11,23 +15,30 @@ use crate::{
     recovery::decisions::{
         Call, Context, Reason,
         connect::{self, EpochLookup, Joined},
-        copying, reclaim, reliance,
-        report::{self, ReportPart},
+        copying, reclaim,
+        report::{self, ReportStep},
     },
     uncancellable::uncancellable,
 };
 
 impl<'a> Session<'a> {
-    /// Prepares a connection to a server in the epoch with this id. It is not used before the
-    /// server knows all leases of this process. Earlier ids of that epoch begin with `stem`. A
+    /// Prepares a new connection to a server in the epoch with this id. Nothing else uses the
+    /// connection before the server knows all leases of this process.
+    ///
+    /// The server may have stored the epoch under an earlier id, which begins with `id_prefix`. A
     /// successful heartbeat that was sent after `since` is not repeated.
-    pub(crate) async fn connect(mut self, id: &str, stem: &str, since: Timestamp) -> Result<()> {
+    pub(crate) async fn connect(
+        mut self,
+        id: &str,
+        id_prefix: &str,
+        since: Timestamp,
+    ) -> Result<()> {
         let guard = self.lock_round().await?;
         let Joined { epoch, report } = match self.with(|cx| connect::enter_epoch(cx, id, since))? {
             EpochLookup::Joined(joined) => joined,
-            EpochLookup::Undecided(request, joined_at) => {
+            EpochLookup::Undecided { request, joined_at } => {
                 let response = self.send(request).await?;
-                self.with(|cx| connect::finish_lookup(cx, id, stem, joined_at, &response))?
+                self.with(|cx| connect::finish_lookup(cx, id, id_prefix, joined_at, &response))?
             }
         };
         self.epoch = epoch;
@@ -55,10 +66,8 @@ impl<'a> Session<'a> {
     /// Ends the epoch if the server was flushed before this instant.
     pub(crate) async fn detect_flush(self, before: Timestamp) -> Result<()> {
         let guard = self.lock_round().await?;
-        self.report_if(&guard, |cx| {
-            reliance::lacks_heartbeat_since(cx, before).then_some(Reason::Update)
-        })
-        .await
+        self.report_if(&guard, |cx| cx.lacks_heartbeat_since(before).then_some(Reason::Update))
+            .await
     }
 
     /// Sends a report if there is still a reason, since an earlier holder of the round lock may
@@ -68,47 +77,52 @@ impl<'a> Session<'a> {
         guard: &RoundGuard,
         reason: impl FnOnce(&mut Context<'_>) -> Option<Reason> + Send,
     ) -> Result<()> {
-        let first = self.with(|cx| reason(cx).map(|reason| report::begin(cx, reason)));
-        let Some(first) = first.transpose()? else { return Ok(()) };
+        let first_step = self.with(|cx| {
+            let reason = reason(cx)?;
+            Some(report::begin(cx, reason))
+        });
+        let Some(first_step) = first_step.transpose()? else { return Ok(()) };
 
+        // The report continues if this round is dropped, so it must own all that it uses.
         let Self { registration, connection, epoch } = self;
         let owned = (Arc::clone(registration), connection.clone(), Arc::clone(guard));
         let report = Box::pin(async move {
             let (registration, connection, guard) = &owned;
-            Session { registration, connection, epoch }.report(guard, first).await
+            Session { registration, connection, epoch }.report(guard, first_step).await
         });
         uncancellable(&registration.process.runtime, report).await
     }
 
-    /// Sends a report from this part on. Each response decides which parts can be left out.
+    /// Sends a report from this step on. Each response decides which steps can be left out.
     ///
     /// The order keeps invariant 3: the server awaits this process from its announcement to its
     /// settlement, and the leases are reclaimed in between.
     pub(super) fn report<'t>(
         self,
         guard: &'t RoundGuard,
-        mut next: ReportPart,
+        mut next: ReportStep,
     ) -> BoxFuture<'t, Result<()>>
     where
         'a: 't,
     {
         Box::pin(async move {
-            if let ReportPart::Heartbeat(call) = next {
+            if let ReportStep::Heartbeat(call) = next {
                 return self.heartbeat(guard, call, report::warn_of_awaited).await;
             }
 
-            if let ReportPart::Announcement(call, reason) = next {
+            if let ReportStep::Announcement(call, reason) = next {
                 next = self.heartbeat(guard, call, |cx| report::revocations(cx, reason)).await?;
             }
 
-            if let ReportPart::Revocations(request, reason) = next {
+            if let ReportStep::Revocations(request, reason) = next {
                 let response = self.send(request).await?;
-                next = self.with(|cx| {
-                    copying::record_response(cx, &[], &response).map(|_| report::leases(cx, reason))
+                next = self.with(|cx| -> Result<_> {
+                    copying::record_response(cx, &[], &response)?;
+                    Ok(report::leases(cx, reason))
                 })?;
             }
 
-            if let ReportPart::Leases(reclaims, reason) = next {
+            if let ReportStep::Leases(reclaims, reason) = next {
                 let reclaiming = self.reclaim(
                     reclaims,
                     |cx, claims, response| reclaim::record_own(cx, &claims, response),
@@ -117,9 +131,10 @@ impl<'a> Session<'a> {
                 next = reclaiming.await?;
             }
 
-            if let ReportPart::Settlement(call) = next
-                && let Some(missing) = self.heartbeat(guard, call, report::settle).await?
-                && let Err(error) = self.copy(guard, missing).await
+            let ReportStep::Settlement(call) = next else { return Ok(()) };
+            let missing_pieces = self.heartbeat(guard, call, report::settle).await?;
+            if let Some(missing) = missing_pieces
+                && let Err(error) = self.read_pieces(guard, missing).await
             {
                 observe::debug!(%error, "the manifests of others are read with the next heartbeat");
             }
@@ -128,7 +143,7 @@ impl<'a> Session<'a> {
     }
 
     /// Reads pieces of the others' manifests. Returns whether there may be more.
-    pub(super) async fn copy(
+    pub(super) async fn read_pieces(
         self,
         _guard: &RoundGuard,
         (request, names): Call<Vec<String>>,

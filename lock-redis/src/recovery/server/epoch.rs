@@ -9,6 +9,7 @@ use std::time::Duration;
 use leasehold::{Holder, Timestamp, backend::ServerClock};
 
 use crate::{
+    recovery::ServerTime,
     reply::Registered,
     timing::{HEARTBEAT_INTERVAL, RENEWAL_PAUSE},
 };
@@ -24,8 +25,8 @@ pub(crate) struct KnownEpoch {
     pub(crate) number: u64,
     pub(crate) id: String,
     origin: Origin,
-    /// Which primary the majority had elected when this process first connected. A successor may be
-    /// elected before the first heartbeat is acknowledged.
+    /// Identifies the primary that the Sentinels or the Cluster had elected when this process first
+    /// connected. A successor may be elected before the first heartbeat is acknowledged.
     pub(crate) elected: Option<u64>,
     /// When this process sent its first acknowledged heartbeat in the epoch. Until then, when it
     /// first connected.
@@ -35,14 +36,15 @@ pub(crate) struct KnownEpoch {
     pub(crate) status: EpochStatus,
     /// When the epoch first became [settled](Phase::Settled). All later grants come from this
     /// epoch.
-    pub(crate) settlement: Option<Timestamp>,
+    pub(crate) settled_at: Option<Timestamp>,
     /// The server time at which the replicas first confirmed this primary. Sentinel counts the old
     /// primary as a replica, so it has served no client since.
-    pub(crate) followed_from: Option<u64>,
+    pub(crate) followed_from: Option<ServerTime>,
     /// How many leases this process has reclaimed in the epoch.
-    pub(crate) reclaimed: usize,
-    /// Whether the epoch was last logged as closed, and whether the awaited processes were logged.
+    pub(crate) reclaimed_count: usize,
+    /// Whether the start of the quarantine was logged, and its end not yet.
     pub(crate) is_logged_as_closed: bool,
+    /// Whether the warning that absent processes prolong the quarantine was logged.
     pub(crate) has_logged_awaited: bool,
 }
 
@@ -62,6 +64,7 @@ pub(crate) enum Phase {
 /// How an epoch relates to the process's previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
+    /// The first epoch, or one after a restart or a failover.
     New,
     /// The server is the same, and may have been flushed.
     SameServer,
@@ -69,61 +72,64 @@ pub(crate) enum Origin {
     Back,
 }
 
-/// Whether a server grants new locks.
+/// The state of a server's quarantine, during which the server grants no new locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Grants {
-    /// All locks.
-    All,
-    /// No new locks for a moment. No process is awaited.
+pub(crate) enum QuarantineState {
+    Over,
+    /// No process is awaited, so only the minimum duration has yet to pass.
     #[default]
-    Soon,
-    /// No new locks before the awaited processes are back, or their leases are over.
-    Awaits,
+    EndsSoon,
+    /// It lasts until the awaited processes are back, or their leases are over.
+    AwaitsProcesses,
 }
 
-/// An epoch's state according to a heartbeat. Times are in µs of the server's clock.
+/// An epoch's state according to a heartbeat.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EpochStatus {
     /// The Redis key that stores the epoch's state.
     pub(crate) epoch_key: String,
     /// When the epoch was first recorded.
-    pub(crate) since: u64,
-    /// When the server responded. Zero before the first response.
-    pub(crate) at: u64,
+    pub(crate) epoch_start: ServerTime,
+    /// When the server responded. `None` before the first response.
+    pub(crate) responded_at: Option<ServerTime>,
+    /// When the heartbeat was sent.
     pub(crate) sent: Timestamp,
-    /// The latest end of the quarantine. Zero if that is over.
-    pub(crate) closed: u64,
-    /// Its earliest end, unless an operator ends it.
+    /// The latest end of the quarantine. `None` if that is over.
+    pub(crate) closed_until: Option<ServerTime>,
+    /// The earliest end of the quarantine, unless an operator ends it.
     pub(crate) earliest_end: Timestamp,
-    /// How many processes may hold leases and have not reconnected, and a sample of them.
+    /// How many processes may hold leases and have not reconnected.
     pub(crate) awaited: usize,
+    /// Up to [`MAX_NAMES`] of them.
     pub(crate) awaited_sample: Vec<Holder>,
-    /// The time after which no replaced primary serves an awaited process, if known.
+    /// From when leases may be extended, if known: no replaced primary serves an awaited process
+    /// after that.
     pub(crate) extends_from: Option<Timestamp>,
 }
 
 impl EpochStatus {
     /// Reads the response to a heartbeat that was sent at `sent`. It has arrived `now`.
-    pub(crate) fn of(
+    pub(crate) fn from_reply(
         reply: &Registered,
         epoch_key: String,
         sent: Timestamp,
         now: Timestamp,
     ) -> Self {
-        let from_now = |time: u64| Duration::from_micros(time.saturating_sub(reply.now));
+        let from_now = |time: ServerTime| Duration::from_micros(time.saturating_sub(reply.now));
         let awaited_sample =
             reply.awaited.names.iter().rev().take(MAX_NAMES).map(|name| decode_holder(name));
 
-        // The clock of this process may be the faster one.
+        // Wait a little longer than the server says, since the local clock may be the faster one.
         let wait = from_now(reply.extends_from);
-        let extends_from = now + wait + wait / (1_000_000 / ServerClock::DRIFT_PPM);
+        let drift = wait / (1_000_000 / ServerClock::DRIFT_PPM);
+        let extends_from = now + wait + drift;
 
         Self {
             epoch_key,
-            since: reply.since,
-            at: reply.now,
+            epoch_start: reply.since,
+            responded_at: Some(reply.now),
             sent,
-            closed: if reply.closed == 0 { 0 } else { reply.closed.max(reply.awaited.ends) },
+            closed_until: (reply.closed != 0).then(|| reply.closed.max(reply.awaited.ends)),
             earliest_end: sent + from_now(reply.closed),
             awaited: reply.awaited.count,
             awaited_sample: awaited_sample.collect(),
@@ -131,26 +137,34 @@ impl EpochStatus {
         }
     }
 
-    pub(crate) const fn grants(&self) -> Grants {
-        match (self.closed, self.awaited) {
-            (0, _) => Grants::All,
-            (_, 0) => Grants::Soon,
-            _ => Grants::Awaits,
+    pub(crate) const fn quarantine_state(&self) -> QuarantineState {
+        if self.closed_until.is_none() {
+            QuarantineState::Over
+        } else if self.awaited == 0 {
+            QuarantineState::EndsSoon
+        } else {
+            QuarantineState::AwaitsProcesses
         }
     }
 
     /// How old the epoch was when the server responded.
     pub(crate) const fn age(&self) -> Duration {
-        Duration::from_micros(self.at.saturating_sub(self.since))
+        let Some(responded_at) = self.responded_at else { return Duration::ZERO };
+        Duration::from_micros(responded_at.saturating_sub(self.epoch_start))
     }
 
     /// The maximum remaining quarantine when the server responded.
     pub(crate) const fn left(&self) -> Duration {
-        Duration::from_micros(self.closed.saturating_sub(self.at))
+        match (self.closed_until, self.responded_at) {
+            (Some(end), Some(responded_at)) => {
+                Duration::from_micros(end.saturating_sub(responded_at))
+            }
+            _ => Duration::ZERO,
+        }
     }
 }
 
-/// Decodes a process's registry name into a holder.
+/// Decodes a process's name in the registry, `<id> <holder>`, into a holder.
 pub(crate) fn decode_holder(name: &str) -> Holder {
     Holder::decode(match name.split_once(' ') {
         // `UNNAMED` in `scripts/heartbeat/fleet.lua`.
@@ -170,9 +184,9 @@ impl KnownEpoch {
             joined_at,
             phase: Phase::Reclaiming,
             status: EpochStatus::default(),
-            settlement: None,
+            settled_at: None,
             followed_from: None,
-            reclaimed: 0,
+            reclaimed_count: 0,
             is_logged_as_closed: false,
             has_logged_awaited: false,
         }
@@ -198,23 +212,26 @@ impl KnownEpoch {
     /// Whether this process has settled after that instant, and the server is still closed. All
     /// other processes are then coming back too, and the next heartbeat follows within a second.
     pub(crate) fn has_just_settled(&self, instant: Timestamp) -> bool {
-        self.is_settled() && !self.is_open() && self.settlement > Some(instant)
+        self.is_settled() && !self.is_open() && self.settled_at > Some(instant)
     }
 
     /// Whether the server has responded to a heartbeat of this process in this epoch.
     pub(crate) const fn has_response(&self) -> bool {
-        self.status.at != 0
+        self.status.responded_at.is_some()
     }
 
     /// Whether the server grants new locks.
     pub(crate) const fn is_open(&self) -> bool {
-        self.has_response() && self.status.closed == 0
+        self.has_response() && self.status.closed_until.is_none()
     }
 
-    /// Since when this process knows the epoch, as an argument of the heartbeat script.
-    pub(crate) fn knows(&self) -> String {
+    /// What this process knows of the epoch, as an argument of the heartbeat script: the epoch's
+    /// start once the server has responded, and until then how this process came to the epoch.
+    pub(crate) fn knowledge_arg(&self) -> String {
+        if self.has_response() {
+            return self.status.epoch_start.to_string();
+        }
         match self.origin {
-            _ if self.has_response() => self.status.since.to_string(),
             Origin::New | Origin::SameServer => "new".to_owned(),
             Origin::Back => "back".to_owned(),
         }
@@ -252,7 +269,7 @@ mod tests {
         let now = Timestamp::ORIGIN + RENEWAL_PAUSE;
 
         // The wait of 1 s gets 1% more for drift.
-        let status = EpochStatus::of(&reply, String::new(), Timestamp::ORIGIN, now);
+        let status = EpochStatus::from_reply(&reply, String::new(), Timestamp::ORIGIN, now);
         assert_eq!(status.extends_from, Some(now + Duration::from_millis(1_010)));
     }
 }

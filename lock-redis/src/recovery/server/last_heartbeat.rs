@@ -1,66 +1,72 @@
-//! The result of the last successful heartbeat, which is kept across epochs.
+//! [`LastHeartbeat`]: what the last successful heartbeat has shown about a server.
+//!
+//! It is kept when the server begins a new epoch. So this process can tell whether a new epoch is
+//! earlier or later than the last one, and whether the server's clock has gone back.
 
 use std::time::Duration;
 
 use leasehold::Timestamp;
 use redis::Value;
 
-use super::epoch::Grants;
-use crate::{args::micros, reply};
+use super::epoch::QuarantineState;
+use crate::{args::micros, recovery::ServerTime, reply};
 
-/// The last successful heartbeat. Integer times are in µs of the server's clock.
+/// The last successful heartbeat. Before the first one, each field has its default value.
 #[derive(Debug, Default)]
 pub(crate) struct LastHeartbeat {
     pub(crate) sent: Timestamp,
     pub(crate) round_trip: Duration,
-    /// When the server responded. Zero if it never has.
-    pub(crate) at: u64,
-    /// The time that an earlier clock had reached, if the epoch stays closed until the server's
-    /// clock reaches it.
-    pub(crate) awaited_time: u64,
-    /// The id of its epoch, and when that epoch was first recorded.
+    pub(crate) responded_at: Option<ServerTime>,
+    /// Set if the server's clock is far behind a time that this process has seen before, as after a
+    /// failover. The epoch stays closed until the clock reaches this time, so that fencing tokens,
+    /// which are taken from the clock, keep increasing.
+    pub(crate) awaited_time: Option<ServerTime>,
     pub(crate) epoch_id: String,
-    pub(crate) since: u64,
-    /// The Redis key that stores that epoch's state.
-    pub(crate) epoch_key: String,
-    pub(crate) grants: Grants,
-    /// The number of the latest failover at that time, if there is a majority that counts them.
+    pub(crate) epoch_start: ServerTime,
+    /// The Redis key that stored the epoch's state, as `<id> <start> ...`.
+    pub(crate) epoch_key: Option<String>,
+    pub(crate) quarantine_state: QuarantineState,
+    /// The number of the latest failover at that time, according to the Sentinels or the Cluster.
     pub(crate) failover: u64,
     /// In a Cluster, how often the server had been flushed by then.
     pub(crate) flushes: u64,
 }
 
 impl LastHeartbeat {
-    /// The time after which new tokens are greater than all earlier ones.
-    pub(crate) fn latest_time(&self, now: Timestamp) -> u64 {
+    /// The time that the server's clock should show now. `None` before the first heartbeat.
+    pub(crate) fn server_time(&self, now: Timestamp) -> Option<ServerTime> {
+        Some(self.responded_at? + micros(now.since(self.sent)))
+    }
+
+    /// The time after which new fencing tokens are greater than all earlier ones. `None` before the
+    /// first heartbeat.
+    pub(crate) fn latest_time(&self, now: Timestamp) -> Option<ServerTime> {
         self.server_time(now).max(self.awaited_time)
     }
 
-    /// The time that the server's clock should show now. Zero if it was never seen.
-    pub(crate) fn server_time(&self, now: Timestamp) -> u64 {
-        if self.at == 0 { 0 } else { self.at + micros(now.since(self.sent)) }
-    }
-
-    /// Converts a future server time to a local instant.
-    pub(crate) fn local(&self, time: u64) -> Timestamp {
-        self.sent + Duration::from_micros(time.saturating_sub(self.at))
+    /// Converts a future time on the server's clock to the local clock.
+    pub(crate) fn to_local(&self, time: ServerTime) -> Timestamp {
+        let responded_at = self.responded_at.unwrap_or_default();
+        self.sent + Duration::from_micros(time.saturating_sub(responded_at))
     }
 
     /// Whether the epoch's state and the registry have moved to other Redis keys since this
-    /// heartbeat.
-    pub(crate) fn has_moved_keys(&self, epoch_key: &str) -> bool {
-        !self.epoch_key.is_empty() && self.epoch_key != epoch_key
+    /// heartbeat. In a Cluster, that happens when their slot leaves the server.
+    pub(crate) fn has_moved_keys(&self, current_epoch_key: &str) -> bool {
+        self.epoch_key.as_ref().is_some_and(|key| key != current_epoch_key)
     }
 
-    /// Whether this stored epoch state belongs to the same epoch as this heartbeat.
-    pub(crate) fn was_in(&self, recorded: &str) -> bool {
-        recorded.starts_with(&format!("{} {} ", self.epoch_id, self.since))
+    /// Whether this value of the epoch key describes the epoch of this heartbeat.
+    pub(crate) fn matches_stored_epoch(&self, stored: &str) -> bool {
+        stored.starts_with(&format!("{} {} ", self.epoch_id, self.epoch_start))
     }
 }
 
-/// The start of the epoch in this stored state, if its id begins with `stem`.
-pub(crate) fn stored_start(stem: &str, stored: &Value) -> Option<u64> {
+/// Parses the epoch's start from the value of an epoch key. `None` if there is no value, or if the
+/// epoch's id does not begin with `id_prefix`.
+pub(crate) fn stored_start(id_prefix: &str, stored: &Value) -> Option<ServerTime> {
     let mut fields = reply::text(stored)?.split(' ');
-    fields.next().filter(|id| id.starts_with(stem))?;
-    fields.next()?.parse().ok()
+    let id = fields.next()?;
+    let start = fields.next()?;
+    if id.starts_with(id_prefix) { start.parse().ok() } else { None }
 }

@@ -16,19 +16,21 @@ const SEARCH_TIME: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct SuccessorSearch {
-    /// How many replicas the primary had at its last heartbeat, and how many it had at most.
+    /// How many replicas the primary had at its last heartbeat.
     replicas: usize,
+    /// How many replicas it had at most, without those that count as removed.
     expected: usize,
     /// When a replica last left.
-    left: Timestamp,
+    last_departure: Timestamp,
     /// When the last search began.
-    searched: Timestamp,
+    last_search: Timestamp,
 }
 
 impl SuccessorSearch {
+    /// Records how many replicas a heartbeat has shown.
     pub(super) fn record(&mut self, replicas: usize, now: Timestamp) {
         if replicas < self.replicas {
-            self.left = now;
+            self.last_departure = now;
         }
         self.replicas = replicas;
         self.expected = self.expected.max(replicas);
@@ -39,19 +41,22 @@ impl SuccessorSearch {
         self.expected > 0
     }
 
-    /// Returns whether a search is due, and records it. A successor would wait for this process for
-    /// `awaited_for`.
+    /// Returns whether a search is due, and if so records that it begins. `awaited_for` is how long
+    /// a successor would wait for this process, which must find it well within that time.
     pub(crate) fn begin(&mut self, awaited_for: Duration, now: Timestamp) -> bool {
-        let age = now.since(self.left);
-        if age > SEARCH_TIME {
+        let since_departure = now.since(self.last_departure);
+        if since_departure > SEARCH_TIME {
             self.expected = self.replicas;
         }
 
-        let is_due = self.replicas < self.expected
-            && (age < FREQUENT_SEARCH_TIME
-                || now.since(self.searched) >= MAX_INTERVAL.min(awaited_for / 2));
+        let interval = if since_departure < FREQUENT_SEARCH_TIME {
+            Duration::ZERO
+        } else {
+            MAX_INTERVAL.min(awaited_for / 2)
+        };
+        let is_due = self.replicas < self.expected && now.since(self.last_search) >= interval;
         if is_due {
-            self.searched = now;
+            self.last_search = now;
         }
         is_due
     }
@@ -61,20 +66,27 @@ impl SuccessorSearch {
 mod tests {
     use super::*;
 
+    fn at(second: u64) -> Timestamp {
+        Timestamp::ORIGIN + Duration::from_secs(second)
+    }
+
+    /// Counts the searches during these `seconds`, with a heartbeat every 3 s, if the only replica
+    /// has left at second 0.
+    fn searches(awaited_for: Duration, seconds: std::ops::Range<u64>) -> usize {
+        let mut search = SuccessorSearch::default();
+        search.record(1, at(0));
+        search.record(0, at(0));
+        seconds.step_by(3).filter(|second| search.begin(awaited_for, at(*second))).count()
+    }
+
     #[test]
     fn searches_slow_down_after_a_minute_and_end_after_an_hour() {
-        let at = |seconds| Timestamp::ORIGIN + Duration::from_secs(seconds);
-        let count = |awaited_for, seconds: std::ops::Range<u64>| {
-            let mut search = SuccessorSearch::default();
-            search.record(1, at(0));
-            search.record(0, at(0));
-            let awaited_for = Duration::from_secs(awaited_for);
-            seconds.step_by(3).filter(|second| search.begin(awaited_for, at(*second))).count()
-        };
+        let long_wait = Duration::from_secs(42);
+        let short_wait = Duration::from_secs(12);
 
-        assert_eq!(count(42, 0..60), 20);
-        assert_eq!(count(42, 60..120), 4);
-        assert_eq!(count(12, 60..120), 10);
-        assert_eq!(count(42, 3_601..3_700), 0);
+        assert_eq!(searches(long_wait, 0..60), 20);
+        assert_eq!(searches(long_wait, 60..120), 4);
+        assert_eq!(searches(short_wait, 60..120), 10);
+        assert_eq!(searches(long_wait, 3_601..3_700), 0);
     }
 }

@@ -1,0 +1,59 @@
+//! The methods of [`Registration`] that run for each operation, and need no connection.
+//!
+//! `node/gate.rs` calls [`Registration::admits`] before an operation is sent, and
+//! [`Registration::record`] with its response. Each locks the state of the process, and forwards to
+//! `decisions/admission.rs`.
+
+use std::sync::Arc;
+
+use leasehold::{Result, backend::Grant};
+
+use super::Registration;
+use crate::{
+    args::AcquireArgs,
+    connection::Epoch,
+    recovery::decisions::admission::{self, Intent, Outcome},
+};
+
+impl Registration {
+    /// Whether an operation may be sent at once on a connection in this epoch.
+    pub(crate) fn admits(&self, epoch: &Epoch, intent: Intent) -> Result<bool> {
+        self.with(|server, _| admission::admits(server, epoch.number(), intent))
+    }
+
+    /// Records a response from this epoch. Returns whether the caller may rely on it at once.
+    pub(crate) fn record(&self, epoch: &Epoch, outcome: &Outcome) -> bool {
+        self.process.with(|state| {
+            // Only a quorum raises the token of a lease.
+            state.has_voted |= matches!(outcome, Outcome::Raised(..));
+            let (slot, leases) = state.server_and_leases(self.number);
+            admission::record(&mut slot.server, leases, epoch.number(), outcome, self.now())
+        })
+    }
+
+    /// Adds a lease that was granted in this epoch to the lease table. See [`admission::granted`].
+    pub(crate) fn granted(
+        &self,
+        epoch: &Epoch,
+        args: &Arc<AcquireArgs>,
+        grant: &Grant,
+        by_fast_path: bool,
+    ) -> Result<()> {
+        let epoch = epoch.number();
+        self.with(|server, leases| {
+            admission::granted(server, leases, epoch, args, grant, by_fast_path, self.now())
+        })
+    }
+
+    /// Records a grant from a pub/sub message. Returns whether the waiter may use it at once.
+    pub(crate) fn try_record_pushed(
+        &self,
+        epoch_id: &str,
+        args: &Arc<AcquireArgs>,
+        grant: &Grant,
+    ) -> bool {
+        self.with(|server, leases| {
+            admission::try_record_pushed(server, leases, epoch_id, args, grant, self.now())
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! The methods of [`Registration`] that check whether the server is still the primary.
+//!
+//! With Sentinel or in a Cluster, the *majority* of the Sentinels or primaries is asked. Behind a
+//! single address nobody can be asked, so `node/successor.rs` connects to that address again, and
+//! looks for a *successor*: a replica that has taken over.
+
+use leasehold::Timestamp;
+use redis::Value;
+
+use super::Registration;
+use crate::recovery::server::{Setup, Window, stored_start};
+
+impl Registration {
+    /// Asks the majority to confirm the primary. Concurrent callers share one query.
+    pub(crate) async fn query_majority(&self) {
+        if self.settings.setup == Setup::Address {
+            return;
+        }
+
+        let began = self.now();
+        let mut responded_at = self.majority_responded_at.lock().await;
+        let primary = self.with(|server, _| Some(server.trust.as_ref()?.primary.clone()));
+        // The primary is not known before the first heartbeat.
+        let Some(primary) = primary else { return };
+        if *responded_at > began {
+            // Another caller's query has completed while this one waited for the lock.
+            return;
+        }
+
+        if let Some(confirmation) = self.majority.confirm(&primary, &self.address).await {
+            let window =
+                if self.majority.has_short_window() { Window::Short } else { Window::Full };
+            let replicas = self.majority.replicas();
+            self.with(|server, _| server.confirm(&primary, confirmation, window, replicas));
+        }
+        *responded_at = self.now();
+    }
+
+    /// Whether the last attempt to confirm the primary for an operation has failed, or the
+    /// Sentinels may not have named it yet. A promoted server rejects heartbeats until they have.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        let has_sentinels = self.settings.setup == Setup::Sentinels;
+        self.with(|server, _| {
+            server.is_unconfirmed || (has_sentinels && !server.epoch.is_settled())
+        })
+    }
+
+    /// When a heartbeat is due so that the replicas keep confirming the primary. `None` without
+    /// replicas, or if this process has never used a lock.
+    pub(crate) fn replicas_need_heartbeat(&self) -> Option<Timestamp> {
+        self.with(|server, leases| {
+            if leases.longest_ttl_ever().is_zero() {
+                return None;
+            }
+            server.trust.as_ref()?.replicas_need_heartbeat(server.last_heartbeat.sent)
+        })
+    }
+
+    /// Returns whether to look for a successor now, and if so records that the search begins.
+    pub(crate) fn begin_successor_search(&self) -> bool {
+        // A majority would name the successor itself.
+        if self.settings.setup != Setup::Address {
+            return false;
+        }
+
+        self.with(|server, leases| {
+            let Some(trust) = &mut server.trust else { return false };
+            let awaited_for = leases.longest_ttl_ever() + self.settings.margin;
+            trust.successor_search.begin(awaited_for, self.now())
+        })
+    }
+
+    /// Whether the epoch that another server has `stored` began after the one of this process. It
+    /// counts only if its id begins with `id_prefix`, as those of that server do.
+    pub(crate) fn is_later_epoch(&self, id_prefix: &str, stored: &Value) -> bool {
+        let start = stored_start(id_prefix, stored);
+        let own_start = self.with(|server, _| server.last_heartbeat.epoch_start);
+        start.is_some_and(|start| start > own_start)
+    }
+}
