@@ -1,11 +1,13 @@
-//! The current address of a server, and notifications that its connections are obsolete.
+//! The current address of a server, which a failover can change.
+//!
+//! A connection takes a [`Moved`] signal together with the address, and so learns when it must be
+//! replaced.
 
-use std::{fmt, pin::pin};
+use std::{fmt, mem};
 
-use futures::future::select;
 use redis::ConnectionAddr;
 
-use super::{commands::Closed, socket::Socket};
+use super::ended::Moved;
 use crate::watch;
 
 /// The current address of a server. `Display` shows host and port, or the path of the socket, and
@@ -24,10 +26,13 @@ impl Address {
 
     /// Sets the address, for example after a failover. Connections to the old one are replaced.
     pub(crate) fn set(&self, address: ConnectionAddr) {
-        self.0.send_if_modified(|current| std::mem::replace(current, address) != *current);
+        self.0.send_if_modified(|current| {
+            let previous = mem::replace(current, address);
+            previous != *current
+        });
     }
 
-    /// Causes all connections to the server to be replaced.
+    /// Causes all connections to the server to be replaced, by signalling a change without one.
     pub(crate) fn reconnect(&self) {
         self.0.send_if_modified(|_same| true);
     }
@@ -43,38 +48,5 @@ impl Address {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.borrow().fmt(f)
-    }
-}
-
-/// Signals that a server's address has changed, or that the server is no longer used.
-#[derive(Clone, Debug)]
-pub(crate) struct Moved(watch::Receiver<ConnectionAddr>);
-
-impl Moved {
-    pub(crate) async fn wait(mut self) {
-        let _unused = self.0.changed().await;
-    }
-}
-
-/// Signals that a connection is obsolete: the server has closed it, its executor is gone, or
-/// another server has taken over.
-#[derive(Clone, Debug)]
-pub(crate) struct Ended {
-    closed: Closed,
-    moved: Moved,
-}
-
-impl Ended {
-    pub(crate) fn new(socket: &Socket, moved: Moved) -> Self {
-        Self { closed: socket.closed.clone(), moved }
-    }
-
-    pub(crate) fn has_ended(&self) -> bool {
-        self.closed.is_closed() || self.moved.0.has_changed().unwrap_or(true)
-    }
-
-    /// Waits until the connection is obsolete.
-    pub(crate) async fn wait(self) {
-        select(pin!(self.closed.wait()), pin!(self.moved.wait())).await;
     }
 }

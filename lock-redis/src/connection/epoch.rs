@@ -1,4 +1,7 @@
-//! The epoch of a server, as its connections see it. Only recovery changes it.
+//! The epoch of a server, as its connections see it.
+//!
+//! Recovery creates and updates an [`Epoch`]. Operations read it to build the arguments of their
+//! scripts. An epoch is *closed* to new locks during its quarantine, and *open* afterwards.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -6,18 +9,23 @@ use leasehold::__internal::Mutex;
 
 use crate::scripts::constants::{MAGIC, NO_EPOCH, NO_EXTRAS};
 
-/// Where the epoch id begins in a record: after the magic and the flag, with a space after each.
-const ID_OFFSET: usize = MAGIC.len() + 3;
+/// Where the epoch id begins in a record, which starts with `<MAGIC> <NO_EXTRAS> `.
+const ID_OFFSET: usize = MAGIC.len() + " ".len() + NO_EXTRAS.len_utf8() + " ".len();
+
+/// The value of `closed_until` once the epoch is open. Heartbeats report it in the same way.
+const OPEN: u64 = 0;
+/// The value of `closed_until` before the first heartbeat: closed, but with no known end.
+const NOT_YET_REPORTED: u64 = 1;
 
 /// The time between two restarts, failovers or flushes of a server.
 #[derive(Debug)]
 pub(crate) struct Epoch {
     /// Counts the epochs that this process has switched to.
     number: u64,
-    /// The start of a new record, which ends in the epoch id.
-    head: String,
-    /// The latest possible end of the quarantine, in µs of the server's clock. Zero once the epoch
-    /// is open.
+    /// The text with which each new lock record starts. It ends in the epoch id.
+    record_head: String,
+    /// The latest possible end of the quarantine in µs of the server's clock, or one of the
+    /// constants above.
     closed_until: AtomicU64,
     /// Whether this process has left the epoch, so that its connections must be replaced.
     has_ended: AtomicBool,
@@ -28,20 +36,18 @@ pub(crate) struct Epoch {
 impl Epoch {
     /// Creates an epoch, which counts as closed until a heartbeat reports that it is open.
     pub(crate) fn new(number: u64, id: &str) -> Self {
-        let head = format!("{MAGIC} {NO_EXTRAS} {id}");
-        let epoch_key = Mutex::default();
         Self {
             number,
-            head,
-            closed_until: AtomicU64::new(1),
+            record_head: format!("{MAGIC} {NO_EXTRAS} {id}"),
+            closed_until: AtomicU64::new(NOT_YET_REPORTED),
             has_ended: AtomicBool::new(false),
-            epoch_key,
+            epoch_key: Mutex::default(),
         }
     }
 
     /// The only epoch of a client without quarantine, which trusts every server.
     pub(crate) fn untracked() -> Self {
-        Self { closed_until: AtomicU64::new(0), ..Self::new(0, NO_EPOCH) }
+        Self { closed_until: AtomicU64::new(OPEN), ..Self::new(0, NO_EPOCH) }
     }
 
     pub(crate) const fn number(&self) -> u64 {
@@ -49,25 +55,27 @@ impl Epoch {
     }
 
     pub(crate) fn id(&self) -> &str {
-        &self.head[ID_OFFSET..]
+        &self.record_head[ID_OFFSET..]
     }
 
-    /// The beginning of a new record, up to the epoch id.
+    /// The beginning of a new lock record, up to and including the epoch id.
     pub(crate) fn record_head(&self) -> &str {
-        &self.head
+        &self.record_head
     }
 
     pub(super) fn epoch_key(&self) -> String {
         self.epoch_key.lock().clone()
     }
 
+    /// False for the [`untracked`](Self::untracked) epoch.
     pub(super) fn is_tracked(&self) -> bool {
+        // `NO_EPOCH` consists of dashes, and a real id of hex digits.
         !self.id().starts_with('-')
     }
 
     /// Whether the server grants new locks.
     pub(crate) fn is_open(&self) -> bool {
-        self.closed_until.load(Ordering::Acquire) == 0
+        self.closed_until.load(Ordering::Acquire) == OPEN
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -80,7 +88,7 @@ impl Epoch {
         self.closed_until.store(closed_until, Ordering::Release);
     }
 
-    /// Stores the Redis key that the first heartbeat would use.
+    /// Sets the Redis key with the epoch's state, before any heartbeat has reported it.
     pub(crate) fn set_epoch_key(&self, epoch_key: String) {
         *self.epoch_key.lock() = epoch_key;
     }
@@ -93,7 +101,7 @@ impl Epoch {
     /// if it is over.
     pub(crate) fn quarantine_arg(&self) -> String {
         match self.closed_until.load(Ordering::Acquire) {
-            0 => String::new(),
+            OPEN => String::new(),
             closed => closed.to_string(),
         }
     }

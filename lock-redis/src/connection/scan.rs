@@ -18,19 +18,16 @@ impl Connection {
         let mut command = redis::cmd("SCAN");
         command.arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(count);
         let value = self.command(&command).await?;
-
-        let read = || {
-            let Value::Array(parts) = &value else {
-                return None;
-            };
-            let next = reply::text(parts.first()?)?.parse().ok()?;
-            let Value::Array(names) = parts.get(1)? else {
-                return None;
-            };
-            // Keys that are not UTF-8 are not Leasehold's.
-            let names = names.iter().filter_map(reply::text).map(str::to_owned).collect();
-            Some((next, names))
-        };
-        read().ok_or_else(|| unexpected_reply(&value))
+        parse_page(&value).ok_or_else(|| unexpected_reply(&value))
     }
+}
+
+fn parse_page(value: &Value) -> Option<(u64, Vec<String>)> {
+    let Value::Array(parts) = value else { return None };
+    let [cursor, Value::Array(names), ..] = parts.as_slice() else { return None };
+
+    let next_cursor = reply::text(cursor)?.parse().ok()?;
+    // Keys that are not UTF-8 are not Leasehold's.
+    let names = names.iter().filter_map(reply::text).map(str::to_owned).collect();
+    Some((next_cursor, names))
 }

@@ -1,42 +1,66 @@
 //! Decides when a script is sent with `EVAL` instead of `EVALSHA`.
 //!
-//! A generation counter makes exactly one call upload it. The first `NOSCRIPT` error of a
-//! generation makes the counter odd, and the next call sends the source and makes it even again.
+//! A script is normally called by its digest. If the server lacks it, all calls in flight fail with
+//! `NOSCRIPT`, but only one of their retries should upload the source. So each call notes how many
+//! uploads have preceded it, and its error is ignored if there has been another one since.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// The upload state of one script. It is normally called by its digest. After any number of
-/// concurrent `NOSCRIPT` errors, only one call uploads it.
+/// The upload state of one script on one connection.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
-    /// Odd while an upload is needed.
-    generation: AtomicU64,
-    /// Whether the script has run, or a Cluster has rejected a call of it, since the last
-    /// `NOSCRIPT` error for any script.
+    /// A [`State`], packed so that calls need no mutex.
+    state: AtomicU64,
+    /// Whether the server probably has the script: the script has run, or a Cluster has redirected
+    /// a call of it, since the last `NOSCRIPT` error for any script.
     pub(super) seems_cached: AtomicBool,
 }
 
-/// Whether one call uploads the script, and the generation in which it was sent.
+#[derive(Clone, Copy)]
+struct State {
+    upload_count: u64,
+    needs_upload: bool,
+}
+
+impl State {
+    fn pack(self) -> u64 {
+        (self.upload_count << 1) | u64::from(self.needs_upload)
+    }
+
+    const fn unpack(bits: u64) -> Self {
+        Self { upload_count: bits >> 1, needs_upload: bits & 1 == 1 }
+    }
+}
+
+/// The decision for one call of the script.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Upload {
+pub(super) struct Call {
     pub(super) sends_source: bool,
-    generation: u64,
+    /// The number of uploads up to and including this call.
+    upload_count: u64,
 }
 
 impl Uploads {
-    pub(super) fn next_call(&self) -> Upload {
-        match self.generation.try_update(Relaxed, Relaxed, |generation| {
-            (generation % 2 == 1).then_some(generation + 1)
-        }) {
-            Ok(wanted) => Upload { sends_source: true, generation: wanted + 1 },
-            Err(generation) => Upload { sends_source: false, generation },
-        }
+    /// Decides whether the next call uploads the script, and counts that upload.
+    pub(super) fn begin_call(&self) -> Call {
+        let claim_upload = |bits| {
+            let State { upload_count, needs_upload } = State::unpack(bits);
+            needs_upload
+                .then_some(State { upload_count: upload_count + 1, needs_upload: false }.pack())
+        };
+        let (Ok(bits) | Err(bits)) = self.state.try_update(Relaxed, Relaxed, claim_upload);
+
+        let before = State::unpack(bits);
+        let sends_source = before.needs_upload;
+        Call { sends_source, upload_count: before.upload_count + u64::from(sends_source) }
     }
 
     /// Records a `NOSCRIPT` error. It is ignored if the script was uploaded after that call.
-    pub(super) fn record_noscript(&self, Upload { generation, .. }: Upload) {
+    pub(super) fn record_noscript(&self, call: Call) {
+        let at_call = State { upload_count: call.upload_count, needs_upload: false };
+        let missing = State { needs_upload: true, ..at_call };
         let _ignored_if_stale =
-            self.generation.compare_exchange(generation, generation + 1, Relaxed, Relaxed);
+            self.state.compare_exchange(at_call.pack(), missing.pack(), Relaxed, Relaxed);
     }
 }
 
@@ -47,16 +71,16 @@ mod tests {
     #[test]
     fn concurrent_noscript_errors_cause_one_upload() {
         let uploads = Uploads::default();
-        let first = [(); 3].map(|()| uploads.next_call());
-        assert_eq!(first.map(|call| call.sends_source), [false; 3]);
+        let calls = [uploads.begin_call(), uploads.begin_call(), uploads.begin_call()];
+        assert_eq!(calls.map(|call| call.sends_source), [false; 3]);
 
-        let retries = first.map(|rejected| {
+        let retries = calls.map(|rejected| {
             uploads.record_noscript(rejected);
-            uploads.next_call()
+            uploads.begin_call()
         });
         assert_eq!(retries.map(|call| call.sends_source), [true, false, false]);
 
         uploads.record_noscript(retries[2]);
-        assert!(uploads.next_call().sends_source, "a later NOSCRIPT needs another upload");
+        assert!(uploads.begin_call().sends_source, "a later NOSCRIPT needs another upload");
     }
 }
