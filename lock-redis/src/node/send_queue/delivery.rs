@@ -1,10 +1,18 @@
-//! Passes recorded responses to their callers.
+//! Passes the responses of a group of operations from the sender to their callers.
 //!
-//! A worker thread that is woken for one response often preempts the sender, runs that one caller,
-//! and sleeps again. A helper task on the callers' executor therefore wakes the callers of a batch
-//! from there. The sender never waits for that task, since its executor may be blocked.
+//! Delivering a response wakes a worker thread of the caller's executor. That thread often preempts
+//! the sender, runs the one caller, and sleeps again, which costs two context switches per
+//! response. So the sender first spawns a *helper task* on that executor, and both then deliver
+//! from one list. If the sender is preempted, the helper delivers the rest. The sender never waits
+//! for the helper, whose executor may be blocked.
 
-use std::{iter, sync::Arc, vec};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    vec,
+};
 
 use leasehold::__internal::Mutex;
 use tokio::runtime::Handle;
@@ -12,41 +20,83 @@ use tokio::runtime::Handle;
 use super::operation::Delivery;
 
 /// The minimum number of responses for which a helper task pays off.
-pub(super) const MIN_BATCH_FOR_TASK: usize = 4;
+pub(super) const MIN_GROUP_FOR_HELPER: usize = 4;
 
-/// The undelivered responses of a batch. Only the helper task has a clone.
-#[derive(Clone, Default)]
-pub(super) struct Outbox(Arc<Mutex<vec::IntoIter<Delivery>>>);
+/// The sender's handle for delivering responses.
+#[derive(Default)]
+pub(super) struct Outbox(Arc<Shared>);
+
+/// The state that the sender shares with its helper task.
+#[derive(Default)]
+struct Shared {
+    undelivered: Mutex<vec::IntoIter<Delivery>>,
+    /// Whether a [`Helper`] exists. There is at most one, since they would pile up on a blocked
+    /// executor.
+    has_helper: AtomicBool,
+}
+
+/// The helper task. It is dropped when it has finished, or when its executor shuts down.
+struct Helper(Arc<Shared>);
 
 impl Outbox {
-    /// Passes all responses to their callers, with the help of `executor` if there is one.
+    /// Passes all responses to their callers, with a helper task on `executor` if there is one.
     pub(super) fn deliver(
         &self,
         deliveries: impl Iterator<Item = Delivery>,
         executor: Option<Handle>,
     ) {
-        // Only one helper task runs at a time, since they would pile up on a blocked executor.
-        let Some(executor) = executor.filter(|_| Arc::strong_count(&self.0) == 1) else {
-            return deliveries.for_each(Delivery::deliver);
-        };
+        match executor {
+            Some(executor) if !self.0.has_helper.load(Relaxed) => {
+                let (_, max_count) = deliveries.size_hint();
+                let mut all = Vec::with_capacity(max_count.unwrap_or_default());
+                all.extend(deliveries);
+                *self.0.undelivered.lock() = all.into_iter();
 
-        let mut all = Vec::with_capacity(deliveries.size_hint().1.unwrap_or_default());
-        all.extend(deliveries);
-        *self.0.lock() = all.into_iter();
+                Helper::spawn(&self.0, &executor);
+                self.0.deliver_rest();
+            }
+            _ => deliveries.for_each(Delivery::deliver),
+        }
+    }
+}
 
-        let outbox = self.clone();
-        executor.spawn(async move { outbox.deliver_rest() });
-        self.deliver_rest();
+impl Shared {
+    fn deliver_rest(&self) {
+        while let Some(delivery) = self.take_next() {
+            delivery.deliver();
+        }
     }
 
-    fn deliver_rest(&self) {
-        iter::from_fn(|| self.0.lock().next()).for_each(Delivery::deliver);
+    /// Holds the mutex only briefly, so that the helper can continue while the sender is preempted.
+    fn take_next(&self) -> Option<Delivery> {
+        self.undelivered.lock().next()
+    }
+}
+
+impl Helper {
+    fn spawn(shared: &Arc<Shared>, executor: &Handle) {
+        shared.has_helper.store(true, Relaxed);
+        let helper = Self(Arc::clone(shared));
+        executor.spawn(async move { helper.run() });
+    }
+
+    fn run(self) {
+        self.0.deliver_rest();
+    }
+}
+
+impl Drop for Helper {
+    fn drop(&mut self) {
+        self.0.has_helper.store(false, Relaxed);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::task::{Context, Wake, Waker};
+    use std::{
+        iter, mem,
+        task::{Context, Wake, Waker},
+    };
 
     use futures::{
         FutureExt as _,
@@ -58,8 +108,9 @@ mod tests {
 
     use super::*;
 
-    fn batch() -> (Vec<Delivery>, Vec<Receiver<Result<Value>>>) {
-        let channels = iter::repeat_with(channel).take(MIN_BATCH_FOR_TASK);
+    /// The deliveries of a group, and the channels on which their callers wait.
+    fn group() -> (Vec<Delivery>, Vec<Receiver<Result<Value>>>) {
+        let channels = iter::repeat_with(channel).take(MIN_GROUP_FOR_HELPER);
         channels
             .map(|(caller, response)| (Delivery::Script(caller, Ok(Value::Okay)), response))
             .unzip()
@@ -77,7 +128,7 @@ mod tests {
         let blocked = Builder::new_current_thread().build().unwrap();
 
         for _ in 0..3 {
-            let (deliveries, mut responses) = batch();
+            let (deliveries, mut responses) = group();
             outbox.deliver(deliveries.into_iter(), Some(blocked.handle().clone()));
             assert!(have_arrived(&mut responses));
         }
@@ -85,30 +136,39 @@ mod tests {
         assert_eq!(blocked.metrics().num_alive_tasks(), 1);
     }
 
-    /// Simulates a worker that preempts the thread that wakes it, and runs its own executor.
-    struct Worker(Runtime, Mutex<Vec<Receiver<Result<Value>>>>);
+    /// Simulates a worker thread that preempts the sender as soon as that wakes it.
+    struct Worker {
+        executor: Runtime,
+        /// The responses that must arrive before the sender continues.
+        expected: Mutex<Vec<Receiver<Result<Value>>>>,
+    }
 
     impl Wake for Worker {
         fn wake(self: Arc<Self>) {
-            self.0.block_on(tokio::task::yield_now());
-            assert!(have_arrived(&mut std::mem::take(&mut *self.1.lock())));
+            // This runs the helper task.
+            self.executor.block_on(tokio::task::yield_now());
+
+            let mut expected = mem::take(&mut *self.expected.lock());
+            assert!(have_arrived(&mut expected));
         }
     }
 
     #[test]
-    fn worker_that_preempts_the_sender_gets_the_whole_batch() {
+    fn worker_that_preempts_the_sender_gets_the_whole_group() {
         let outbox = Outbox::default();
-        let executor = Builder::new_current_thread().build();
-        let worker = Arc::new(Worker(executor.unwrap(), Mutex::default()));
+        let executor = Builder::new_current_thread().build().unwrap();
+        let worker = Arc::new(Worker { executor, expected: Mutex::default() });
         let waker = Waker::from(Arc::clone(&worker));
 
         for _ in 0..2 {
-            let (deliveries, mut responses) = batch();
-            *worker.1.lock() = responses.split_off(1);
+            // The first response wakes the worker, which then expects all others.
+            let (deliveries, mut responses) = group();
+            *worker.expected.lock() = responses.split_off(1);
             assert!(responses[0].poll_unpin(&mut Context::from_waker(&waker)).is_pending());
 
-            outbox.deliver(deliveries.into_iter(), Some(worker.0.handle().clone()));
-            assert!(worker.1.lock().is_empty() && have_arrived(&mut responses));
+            outbox.deliver(deliveries.into_iter(), Some(worker.executor.handle().clone()));
+            assert!(worker.expected.lock().is_empty(), "the worker was woken");
+            assert!(have_arrived(&mut responses));
         }
     }
 }

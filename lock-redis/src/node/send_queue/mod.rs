@@ -1,14 +1,16 @@
 //! The send queue, which carries a connection's operations to the server and their responses back.
 //!
-//! A caller adds its [`operation`] and awaits the response, without holding any lock. One task, the
-//! [`sender`], takes operations from the [`backlog`], sends them individually or as a [`group`],
-//! and records the responses in order before their [`delivery`]. A blocked or cancelled caller
-//! therefore delays no other.
+//! 1. A caller adds its [`operation`] to the [`backlog`], and awaits the response without holding
+//!    any lock. A blocked or cancelled caller therefore delays no other.
+//! 2. One task, the [`sender`], takes operations from the backlog. Each [`script_call`] carries
+//!    either one of them, or a [`group`] of acquires and releases.
+//! 3. The sender records the responses in order, and [`delivery`] passes them to the callers.
 
 mod backlog;
 mod delivery;
 mod group;
 mod operation;
+mod script_call;
 mod sender;
 
 use std::sync::Arc;
@@ -21,7 +23,7 @@ pub(crate) use backlog::Priority;
 pub(crate) use operation::{AcquireResponse, Acquiring, Released};
 
 use self::{
-    backlog::Backlog,
+    backlog::{Backlog, Packing},
     delivery::Outbox,
     operation::{Operation, Script},
     sender::Sender,
@@ -41,10 +43,12 @@ pub(crate) struct SendQueue {
     backlog: Arc<Backlog>,
     connection: Connection,
     script_path: ScriptPath,
+    /// A runtime with the real clock, even if the backend runs on a virtual one.
     real_time: Runtime,
 }
 
 impl SendQueue {
+    /// Creates the queue, and starts its sender in the task of the connection's socket.
     pub(super) fn start(
         connection: &Connection,
         server: &Arc<ServerState>,
@@ -74,17 +78,18 @@ impl SendQueue {
         acquiring: Acquiring,
         priority: Priority,
     ) -> impl Future<Output = Result<AcquireResponse>> {
-        let grouped = acquiring.fits_group();
-        self.add(priority, grouped, |caller| Operation::Acquire(acquiring, caller))
+        let packing = if acquiring.fits_group() { Packing::Grouped } else { Packing::Alone };
+        self.add(priority, packing, |caller| Operation::Acquire(acquiring, caller))
     }
 
     /// Adds a release, which is sent even if its caller is gone.
     pub(crate) fn release(&self, args: ReleaseArgs) -> impl Future<Output = Result<Released>> {
-        let grouped = args.kind == ReleaseKind::Plain;
-        self.add(Priority::Holder, grouped, |caller| Operation::Release(args, caller))
+        let packing =
+            if args.kind == ReleaseKind::Plain { Packing::Grouped } else { Packing::Alone };
+        self.add(Priority::Holder, packing, |caller| Operation::Release(args, caller))
     }
 
-    /// Adds any other script. It is not sent if its caller is gone by then.
+    /// Adds any other operation, such as a renewal. It is not sent if its caller is gone by then.
     pub(crate) fn script(
         &self,
         op: Op,
@@ -94,47 +99,51 @@ impl SendQueue {
         let args = args.iter().map(|arg| arg.to_vec()).collect();
         let script = Script { op, keys: keys.to_vec(), args };
         let priority = if op == Op::Extend { Priority::Renewal } else { Priority::Holder };
-        let grouped = false;
-        Box::pin(self.add(priority, grouped, |caller| Operation::Script(script, caller)))
+        Box::pin(self.add(priority, Packing::Alone, |caller| Operation::Script(script, caller)))
     }
 
+    /// Queues an operation at once, and returns the future of its response. `make_operation`
+    /// receives the channel for that response.
     fn add<T, F: FnOnce(oneshot::Sender<Result<T>>) -> Operation>(
         &self,
         priority: Priority,
-        grouped: bool,
-        operation: F,
+        packing: Packing,
+        make_operation: F,
     ) -> impl Future<Output = Result<T>> + use<'_, T, F> {
         let (caller, mut response) = oneshot::channel();
-        let grouped = grouped && self.script_path != ScriptPath::General;
-        self.backlog.add(priority, operation(caller), grouped);
+        let may_use_groups = self.script_path != ScriptPath::General;
+        let packing = if may_use_groups { packing } else { Packing::Alone };
+        self.backlog.add(priority, make_operation(caller), packing);
 
         async move {
+            // Nothing blocks the backend's own thread, so a sender there needs no supervision.
             if self.connection.runtime().is_background() {
                 return response.await.unwrap_or_else(|_ended| Err(no_response()));
             }
-            Box::pin(self.watch_sender(&mut response)).await
+            Box::pin(self.await_unless_blocked(&mut response)).await
         }
     }
 
-    /// Awaits a response from a sender on the application's executor, which may be blocked. A
-    /// running sender makes progress once per `response_timeout`, so the connection is abandoned
-    /// after two without any.
-    async fn watch_sender<T>(&self, response: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
-        // The sender's signs of life one timeout ago, and two timeouts ago.
-        let mut last = None;
-        let mut before_last = None;
+    /// Awaits a response from a sender on the application's executor, which may be blocked. While
+    /// that executor runs, a counter of the failure detector grows at least once per
+    /// `response_timeout`. The connection is abandoned if it stands still for two timeouts.
+    async fn await_unless_blocked<T>(
+        &self,
+        response: &mut oneshot::Receiver<Result<T>>,
+    ) -> Result<T> {
+        let mut one_timeout_ago = None;
+        let mut two_timeouts_ago = None;
         loop {
-            let signs_of_life = Some(self.connection.commands().detector().signs_of_life());
-            if last == signs_of_life && before_last == signs_of_life {
+            let counter = Some(self.connection.commands().detector().signs_of_life());
+            if counter == one_timeout_ago && counter == two_timeouts_ago {
                 self.connection.abandon();
                 return Err(no_response());
             }
-            before_last = last;
-            last = signs_of_life;
+            two_timeouts_ago = one_timeout_ago;
+            one_timeout_ago = counter;
 
-            if let Some(response) =
-                timeout(self.real_time.clock(), self.backlog.timeout, &mut *response).await
-            {
+            let clock = self.real_time.clock();
+            if let Some(response) = timeout(clock, self.backlog.timeout, &mut *response).await {
                 return response.unwrap_or_else(|_ended| Err(no_response()));
             }
         }
