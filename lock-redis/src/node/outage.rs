@@ -1,4 +1,7 @@
 //! Logs when a server becomes unreachable, and when it is back.
+//!
+//! All connections to a server report their attempts to one [`OutageLog`], so that an outage
+//! causes a few messages instead of one per retry.
 
 use std::collections::BTreeSet;
 
@@ -12,47 +15,69 @@ const MAX_LOGGED_CAUSES: usize = 8;
 /// Logs the outages of one server. While a connection to it can't be made, each new cause is logged
 /// once. When all connections are back, that is logged too.
 #[derive(Debug, Default)]
-pub(crate) struct OutageLog(Mutex<Outage>);
+pub(super) struct OutageLog(Mutex<Outage>);
+
+/// Identifies one of a server's connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ConnectionId {
+    /// The connection for commands with this index.
+    Lane(usize),
+    /// The pub/sub connection.
+    Subscription,
+}
 
 #[derive(Debug, Default)]
 struct Outage {
-    /// The indices of the connections that fail to connect.
-    failing: BTreeSet<usize>,
-    since: Timestamp,
-    causes: Vec<String>,
+    /// The connections whose last attempt has failed. The outage lasts while there are any.
+    failing: BTreeSet<ConnectionId>,
+    began: Timestamp,
+    logged_causes: Vec<String>,
 }
 
 impl OutageLog {
     /// Records a connection attempt, with its error if it failed.
-    pub(super) fn report_attempt(
+    pub(super) fn record_attempt(
         &self,
-        connection: usize,
+        connection: ConnectionId,
         connector: &Connector,
-        failed: Option<&Error>,
+        error: Option<&Error>,
     ) {
         let server = connector.address().to_string();
-        let at = connector.runtime().now();
-        let mut outage = self.0.lock();
-
-        let Some(error) = failed else {
-            if outage.failing.remove(&connection) && outage.failing.is_empty() {
-                let lasted = at.since(outage.since);
-                outage.causes.clear();
-                observe::info!(server, ?lasted, "connected to the server again");
-            }
-            return;
-        };
-
-        if outage.failing.is_empty() {
-            outage.since = at;
+        let now = connector.runtime().now();
+        match error {
+            Some(error) => self.0.lock().record_failure(connection, &server, now, error),
+            None => self.0.lock().record_success(connection, &server, now),
         }
-        outage.failing.insert(connection);
+    }
+}
+
+impl Outage {
+    fn record_failure(
+        &mut self,
+        connection: ConnectionId,
+        server: &str,
+        now: Timestamp,
+        error: &Error,
+    ) {
+        if self.failing.is_empty() {
+            self.began = now;
+        }
+        self.failing.insert(connection);
 
         let cause = error.to_string();
-        if outage.causes.len() < MAX_LOGGED_CAUSES && !outage.causes.contains(&cause) {
-            outage.causes.push(cause);
+        if self.logged_causes.len() < MAX_LOGGED_CAUSES && !self.logged_causes.contains(&cause) {
+            self.logged_causes.push(cause);
             let error: &(dyn std::error::Error + 'static) = error;
             observe::warn!(server, error, "the server can't be reached, trying again");
+        }
+    }
+
+    fn record_success(&mut self, connection: ConnectionId, server: &str, now: Timestamp) {
+        let was_failing = self.failing.remove(&connection);
+        if was_failing && self.failing.is_empty() {
+            let lasted = now.since(self.began);
+            self.logged_causes.clear();
+            observe::info!(server, ?lasted, "connected to the server again");
         }
     }
 }

@@ -1,4 +1,6 @@
-//! A connection pool for work other than locks, whose large replies must not delay a lock.
+//! A connection pool for listings and cleanup, whose large replies must not delay a lock.
+//!
+//! Each `Node` has one. It is a `bb8` pool, with the [`Connector`] as its manager.
 
 use std::time::Duration;
 
@@ -18,7 +20,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay after the first failed connection attempt. It doubles with each further one.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(400);
 
-pub(super) fn pool(connector: &Connector) -> Pool<Connector> {
+/// Creates an empty pool, which connects on demand.
+pub(super) fn new(connector: &Connector) -> Pool<Connector> {
     Pool::builder()
         .max_size(MAX_CONNECTIONS)
         .idle_timeout(Some(IDLE_TIMEOUT))
@@ -39,7 +42,8 @@ pub(super) async fn get<'a>(
 
     // The pool hides the cause of its failure, so connect once more to get the error. If that
     // succeeds, the server is only slow, and the pool adopts the connection unless it is full.
-    drop(pool.add(connector.connect(Dialing::Once).await?));
+    let link = connector.connect(Dialing::Once).await?;
+    drop(pool.add(link));
     pool.get().await.map_err(|error| match error {
         RunError::User(error) => error,
         RunError::TimedOut => unavailable("all connections for work beside the locks are in use"),
@@ -59,6 +63,7 @@ impl ManageConnection for Connector {
         let mut delay = INITIAL_RETRY_DELAY;
 
         loop {
+            // This is the inherent method of `Connector`, which makes a single attempt.
             let outcome = Self::connect(self, Dialing::Once).await;
             if outcome.is_ok() || runtime.now().since(start) >= timeout {
                 return outcome;

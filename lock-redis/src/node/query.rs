@@ -11,11 +11,16 @@ use redis::Value;
 
 use super::link::Link;
 use crate::{
+    connection::Epoch,
     error::{RetryCause, unexpected_reply},
     reply::{number, text},
 };
 
-/// The epoch as a query has found it. Of several, the greatest counts.
+/// The end of the wait for absent processes if there is no such wait: a time in the past.
+const NOBODY_AWAITED: u64 = 0;
+
+/// The epoch as a query has found it. The order is from the most to the least reliable, so the
+/// maximum describes a combination of several responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EpochState {
     Open,
@@ -32,80 +37,115 @@ impl Link {
 
     /// Splits the reply of `query.lua` into that of its inner script, and the epoch's state.
     pub(crate) fn split_query<'v>(&self, value: &'v Value) -> Result<(&'v Value, EpochState)> {
-        let split = match value.as_sequence() {
-            Some([reply, _now]) => Some((reply, self.known_epoch_state())),
-            Some([reply, now, stored, awaited @ ..]) => {
-                let awaited_until = awaited.first().and_then(number).unwrap_or(0);
-                text(stored)
-                    .zip(number(now))
-                    .map(|(stored, now)| (reply, self.parse_state(stored, now, awaited_until)))
+        match value.as_sequence() {
+            // The script could not read the stored state, or there is no quarantine.
+            Some([reply, _now]) => Ok((reply, self.known_epoch_state())),
+            Some([reply, now, stored, optional @ ..]) => {
+                let (Some(now), Some(stored)) = (number(now), text(stored)) else {
+                    return Err(unexpected_reply(value));
+                };
+                let awaited_until = optional.first().and_then(number).unwrap_or(NOBODY_AWAITED);
+                Ok((reply, self.parse_state(stored, now, awaited_until)))
             }
-            _ => None,
-        };
-        split.ok_or_else(|| unexpected_reply(value))
+            _ => Err(unexpected_reply(value)),
+        }
     }
 
-    /// What the caller gets for a response that the server gave in this state.
+    /// Returns a response that the server gave in `state`, or an error if missing leases could make
+    /// that response wrong.
     pub(crate) async fn check_response<T: QueryResponse>(
         &self,
         response: T,
         state: EpochState,
     ) -> Result<T> {
+        // For example, a key that is held stays held when more leases are reclaimed.
         if response.is_conclusive() {
             return Ok(response);
         }
-        response.given(self.quarantine(state).await?)
+        let remaining_quarantine = self.quarantine(state).await?;
+        response.given(remaining_quarantine)
     }
 
-    /// How much longer the quarantine lasts at most, or zero if a response from this state counts.
-    /// An error with a [`RetryCause`] means that the query should be repeated.
+    /// How much longer the quarantine lasts at most, given the `state` that a query has found. Zero
+    /// if the query's response is reliable. After an error with a [`RetryCause`], the query should
+    /// be repeated.
     pub(crate) async fn quarantine(&self, state: EpochState) -> Result<Duration> {
-        let EpochState::NotOpen(recorded) = state else { return Ok(Duration::ZERO) };
+        let EpochState::NotOpen(seen_by_query) = state else { return Ok(Duration::ZERO) };
         let epoch = self.epoch();
 
-        let checking = async {
-            if epoch.is_open() {
-                self.refresh_epoch().await?;
-            }
-            let Some(session) = self.session() else { return Ok(None) };
-            session.remaining_quarantine().await
-        };
-
-        match checking.await {
-            _ if epoch.has_ended() => Err(RetryCause::Unsent.error()),
+        let remaining = self.read_remaining_quarantine(&epoch).await;
+        if epoch.has_ended() {
+            return Err(RetryCause::Unsent.error());
+        }
+        match remaining {
             Ok(Some(remaining)) => Ok(remaining),
+            // The epoch has opened since the query ran.
             Ok(None) => Err(RetryCause::Outdated.error()),
-            // A user who may only read can neither begin an epoch nor open it, so it would fail for
-            // as long as no other process is connected.
-            Err(error) if error.kind() == ErrorKind::Denied => Ok(recorded),
+            // A user who may only read can neither begin an epoch nor open it. Its queries would
+            // fail with this error for as long as no other process is connected.
+            Err(error) if error.kind() == ErrorKind::Denied => Ok(seen_by_query),
             Err(error) => Err(error.with_effect(Effect::None)),
         }
     }
 
-    /// Parses the stored state of the epoch. `store_epoch` in `scripts/heartbeat/epoch.lua` writes
-    /// it as `<id> <start> <closed until>`, where 0 means open. An operator may set it to `open`.
+    /// Asks recovery for the remaining quarantine. `None` if there is none.
+    async fn read_remaining_quarantine(&self, known_epoch: &Epoch) -> Result<Option<Duration>> {
+        // The query has found a closed epoch, so this process may have missed a data loss.
+        if known_epoch.is_open() {
+            self.refresh_epoch().await?;
+        }
+        let Some(session) = self.session() else { return Ok(None) };
+        session.remaining_quarantine().await
+    }
+
+    /// Interprets the stored state of the epoch. `now` and `awaited_until`, the end of the wait for
+    /// absent processes, are in µs of the server's clock.
     fn parse_state(&self, stored: &str, now: u64, awaited_until: u64) -> EpochState {
         let epoch = self.epoch();
-        // A process that only sends queries leaves the epoch closed when its own quarantine is
-        // over.
-        let is_left_closed = |closed_until| {
-            self.registration().is_some_and(|registration| registration.only_queries())
-                && epoch.is_open()
-                && closed_until <= now
-                && awaited_until == 0
-        };
+        let not_open_until =
+            |end: u64| EpochState::NotOpen(Duration::from_micros(end.saturating_sub(now)));
 
-        let mut fields = stored.split(' ');
-        match (fields.next(), fields.nth(1).and_then(|closed| closed.parse::<u64>().ok())) {
-            (Some("open"), None) => EpochState::Open,
-            (Some(id), Some(closed))
-                if id == epoch.id() && (closed == 0 || is_left_closed(closed)) =>
-            {
-                EpochState::Open
+        match StoredState::parse(stored) {
+            StoredState::OpenedByOperator => EpochState::Open,
+            StoredState::Open { id } if id == epoch.id() => EpochState::Open,
+            StoredState::Closed { id, until } => {
+                // A process that only sends queries does not store that a quarantine is over.
+                let is_over = until <= now && awaited_until == NOBODY_AWAITED;
+                if id == epoch.id() && is_over && self.only_queries() && epoch.is_open() {
+                    return EpochState::Open;
+                }
+                not_open_until(until.max(awaited_until))
             }
-            (_, closed_until) => EpochState::NotOpen(Duration::from_micros(
-                closed_until.unwrap_or(0).max(awaited_until).saturating_sub(now),
-            )),
+            // The server's current epoch has not been recorded yet.
+            StoredState::Open { .. } | StoredState::Missing => not_open_until(awaited_until),
+        }
+    }
+
+    fn only_queries(&self) -> bool {
+        self.registration().is_some_and(|registration| registration.only_queries())
+    }
+}
+
+/// The state of an epoch as the server stores it.
+enum StoredState<'a> {
+    Open { id: &'a str },
+    Closed { id: &'a str, until: u64 },
+    OpenedByOperator,
+    Missing,
+}
+
+impl<'a> StoredState<'a> {
+    /// `store_epoch` in `scripts/heartbeat/epoch.lua` writes `<id> <start> <closed until>`, where 0
+    /// means open. An operator may replace that with `open`.
+    fn parse(stored: &'a str) -> Self {
+        let mut fields = stored.split(' ');
+        let id = fields.next().unwrap_or_default();
+        let _start = fields.next();
+        match fields.next().map(str::parse) {
+            Some(Ok(0)) => Self::Open { id },
+            Some(Ok(until)) => Self::Closed { id, until },
+            _ if id == "open" => Self::OpenedByOperator,
+            _ => Self::Missing,
         }
     }
 }

@@ -1,4 +1,7 @@
 //! The trait for discovering the current address of a server.
+//!
+//! Each `Connector` has a [`Resolver`]. `topology` implements it for Sentinel and for the shards of
+//! a Cluster, and [`Fixed`] for a single address.
 
 use std::time::Duration;
 
@@ -12,7 +15,8 @@ use crate::{
     recovery::Majority,
 };
 
-/// Tracks a server's address through failovers. The default methods suit a fixed address.
+/// Tracks a server's address through failovers. The default methods suit a fixed address. The
+/// supertrait lets recovery ask the Sentinels or the Cluster which server is the primary.
 #[async_trait]
 pub(crate) trait Resolver: Majority {
     /// Updates the address. Called before connecting, and after a redirect to another server.
@@ -20,8 +24,9 @@ pub(crate) trait Resolver: Majority {
         Ok(())
     }
 
-    /// Rejects a new connection that has reached the wrong server. If `is_holder` is set, a
-    /// doubtful server is accepted too, so that the process can reclaim its leases there.
+    /// Rejects a new connection that has reached the wrong server. If this process holds leases
+    /// (`is_holder`), a server that is not yet known as the primary may be accepted too, so that
+    /// the process can reclaim them there.
     async fn verify(&self, _socket: &Commands, _info: &ServerInfo, _is_holder: bool) -> Result<()> {
         Ok(())
     }
@@ -34,7 +39,7 @@ pub(crate) trait Resolver: Majority {
         None
     }
 
-    /// The preflight's finding about the Sentinels or nodes that decide a failover, if any.
+    /// A problem with the Sentinels or nodes that decide a failover, for the preflight's report.
     fn finding(&self) -> Option<Finding> {
         None
     }
@@ -44,8 +49,8 @@ pub(crate) trait Resolver: Majority {
         None
     }
 
-    /// Moves the server's registry to a Redis key in another Cluster slot, if it is in the stuck
-    /// one.
+    /// Moves the server's registry to another Cluster slot if it is in `stuck_slot`, which has
+    /// become unusable.
     fn move_registry(&self, _stuck_slot: usize) {}
 }
 

@@ -1,4 +1,6 @@
 //! Removes this process from a server's registry, so that no quarantine waits for it.
+//!
+//! There is no command for that. A process that holds nothing *signs off* with a last heartbeat.
 
 use std::time::Duration;
 
@@ -6,7 +8,8 @@ use leasehold::{Result, Timestamp};
 
 use super::server::Node;
 
-/// For how long into an outage one sign-off is retried. A shutdown then begins another.
+/// A sign-off is retried until the server has been unreachable for this long. A shutdown may then
+/// begin another sign-off.
 const SIGN_OFF_TIMEOUT: Duration = Duration::from_millis(1_500);
 const SIGN_OFF_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -15,21 +18,24 @@ impl Node {
     pub(crate) async fn sign_off(&self) -> Result<()> {
         let now = self.connector.runtime().now();
         let until = self.unreachable_since().unwrap_or(now) + SIGN_OFF_TIMEOUT;
-        self.check_until(until).await?;
+        self.send_heartbeat_with_retries(until).await?;
 
-        // A heartbeat removes an entry only if the process knows its expiry. If an earlier
-        // heartbeat's response was not read, it has learned that expiry only now.
+        // A heartbeat removes an entry only if the process knows when that entry expires. If the
+        // response to an earlier heartbeat was lost, the process has learned that only now.
         if self.registration().is_some_and(|registration| registration.has_needless_entry()) {
-            self.check_until(until).await?;
+            self.send_heartbeat_with_retries(until).await?;
         }
         Ok(())
     }
 
-    /// Retries a check through the short outage of a restart or a planned failover.
-    async fn check_until(&self, until: Timestamp) -> Result<()> {
+    /// Follows any failover and sends a heartbeat. Retries through the short outage of a restart
+    /// or a planned failover.
+    async fn send_heartbeat_with_retries(&self, until: Timestamp) -> Result<()> {
         let runtime = self.connector.runtime();
+        let unless_reported_after = None;
         loop {
-            match self.check(None, &mut None).await {
+            let mut unused_connection_end = None;
+            match self.check_server(unless_reported_after, &mut unused_connection_end).await {
                 Err(error) if error.is_retryable() && runtime.now() < until => {
                     runtime.sleep(SIGN_OFF_RETRY_DELAY).await;
                 }

@@ -20,7 +20,7 @@ pub(super) struct ServerState {
     pub(super) registration: Option<Arc<Registration>>,
     /// The server's clock, as estimated from its responses.
     pub(super) clock: ServerClock,
-    /// Whether records without a Redis TTL were written since the last sweep.
+    /// Whether records without a Redis TTL were written since `sweep.rs` last looked for them.
     pub(super) wrote_in_bulk: AtomicBool,
     /// Whether a connection attempt has found the server slow and loading, and none has succeeded
     /// since.

@@ -1,38 +1,47 @@
-//! Follows an address that has moved to a promoted replica, while the old primary keeps serving.
+//! Follows an address that has moved to a *successor*, that is, a promoted replica, while the old
+//! primary keeps serving.
 //!
-//! Nothing on an existing connection shows such a move, except that the replica has left.
+//! Nothing on an existing connection shows such a move, except that the replica has left. Recovery
+//! then asks for a search, which opens a new connection and compares the two servers' epochs.
+
+use std::sync::Arc;
 
 use leasehold::{Result, observe};
 
-use super::{connector::Connector, link::Link, server::Node};
+use super::{
+    connector::{Connector, Dialed, Purpose},
+    link::Link,
+    server::{FIRST_LANE, Node},
+};
 use crate::{error, recovery::Registration};
 
 impl Node {
-    /// Dials the address in the background if that is due, and reconnects if it has moved.
+    /// Starts a search in the background, if one is due.
     pub(super) fn search_for_successor(&self) {
-        let registration = self
-            .registration()
-            .filter(|registration| registration.begin_successor_search())
-            .cloned();
-        let Some(registration) = registration else { return };
-        let Some(link) = self.try_link(0) else { return };
+        let Some(registration) = self.registration() else { return };
+        let is_due = registration.begin_successor_search();
+        if is_due && let Some(link) = self.try_link(FIRST_LANE) {
+            let search = reconnect_if_moved(Arc::clone(registration), link, self.connector.clone());
+            self.connector.runtime().spawn(Box::pin(search));
+        }
+    }
+}
 
-        let connector = self.connector.clone();
-        self.connector.runtime().spawn(Box::pin(async move {
-            match leads_to_successor(&connector, &link, &registration).await {
-                Ok(true) if !link.has_ended() => {
-                    let server = connector.address().to_string();
-                    observe::warn!(
-                        server,
-                        "the address leads to a new primary, and the old one is still serving: \
-                         moving to the new one. Stop the old primary"
-                    );
-                    connector.address().reconnect();
-                }
-                Ok(_) => {}
-                Err(error) => observe::debug!(%error, "can't check whether the address has moved"),
-            }
-        }));
+/// Replaces all connections if the address leads to a successor of the server behind `link`.
+async fn reconnect_if_moved(registration: Arc<Registration>, link: Link, connector: Connector) {
+    match leads_to_successor(&connector, &link, &registration).await {
+        // If the link has ended meanwhile, it is being replaced anyway.
+        Ok(has_moved) if has_moved && !link.has_ended() => {
+            let server = connector.address().to_string();
+            observe::warn!(
+                server,
+                "the address leads to a new primary, and the old one is still serving: \
+                 moving to the new one. Stop the old primary"
+            );
+            connector.address().reconnect();
+        }
+        Ok(_) => {}
+        Err(error) => observe::debug!(%error, "can't check whether the address has moved"),
     }
 }
 
@@ -42,14 +51,20 @@ async fn leads_to_successor(
     link: &Link,
     registration: &Registration,
 ) -> Result<bool> {
-    let (_address, _moved, socket) = connector.open(None).await?;
+    let Dialed { socket, .. } = connector.open(Purpose::Commands).await?;
     let info = connector.dialer().set_name_and_read_info(&socket).await?;
-    let Some(id) = info.epoch_id().filter(|_| !info.is_replica()) else { return Ok(false) };
-    if link.epoch().id().starts_with(info.stem_of(&id)) {
+    if info.is_replica() {
         return Ok(false);
     }
 
-    let read = redis::cmd("GET").arg(link.keyspace().epoch()).clone();
-    let stored = socket.commands.query(&read).await.map_err(error::connecting)?;
-    Ok(registration.is_later_epoch(info.stem_of(&id), &stored))
+    // Only a prefix of the id identifies an epoch. The rest changes when a replica attaches.
+    let Some(id) = info.epoch_id() else { return Ok(false) };
+    let id_prefix = info.stem_of(&id);
+    if link.epoch().id().starts_with(id_prefix) {
+        return Ok(false);
+    }
+
+    let read_epoch = redis::cmd("GET").arg(link.keyspace().epoch()).clone();
+    let stored_epoch = socket.commands.query(&read_epoch).await.map_err(error::connecting)?;
+    Ok(registration.is_later_epoch(id_prefix, &stored_epoch))
 }

@@ -1,14 +1,14 @@
-//! The loops that do recovery's work between heartbeats.
+//! The background loops that do recovery's work between heartbeats.
 //!
-//! [`run_timer`] writes the manifest or asks the majority when `recovery/decisions/timers.rs` says
-//! so. [`keep_confirmed`] sends extra heartbeats while only the replicas confirm the primary. Both
-//! return `None` when their node is dropped.
+//! Most of it concerns *manifests*. A manifest lists the leases of a process, and the other
+//! processes keep a copy, so that they can reclaim those leases if that process is absent. Each
+//! loop holds its node only while it works, and returns `None` once the node is dropped.
 
 use std::sync::Weak;
 
 use leasehold::{observe, timeout_at};
 
-use super::server::Node;
+use super::server::{FIRST_LANE, Node};
 use crate::{
     recovery::{Timer, TimerAction},
     timing::{HEARTBEAT_INTERVAL, REPLICA_HEARTBEAT_INTERVAL},
@@ -18,52 +18,74 @@ impl Node {
     /// Writes the manifest of this process now. If that fails, its timer tries again in a moment.
     pub(crate) async fn update_manifest(&self) {
         if self.registration().is_some_and(|registration| registration.publishes_manifest())
-            && let Err(error) = self.publish().await
+            && let Err(error) = self.write_manifest().await
         {
             observe::debug!(%error, "the manifest was not updated");
         }
     }
 }
 
-/// Fires a timer repeatedly and runs its actions, until the node is dropped.
+/// Fires one of the timers of `recovery/decisions/timers.rs` repeatedly, and runs its actions:
+/// writing the manifest, or asking the Sentinels or the Cluster which server is the primary.
 pub(super) async fn run_timer(weak: Weak<Node>, timer: Timer) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     loop {
         let node = weak.upgrade()?;
-        let (action, next, mut change) = node.registration()?.fire_timer(timer);
+        let registration = node.registration()?;
+        let (action, fire_again_by, mut lease_changes) = registration.fire_timer(timer);
         match action {
             Some(TimerAction::Publish) => node.update_manifest().await,
             Some(TimerAction::QueryMajority(until)) => {
-                timeout_at(runtime.clock(), until, node.registration()?.query_majority()).await;
+                timeout_at(runtime.clock(), until, registration.query_majority()).await;
             }
             None => {}
         }
         drop(node);
 
-        if next.is_none() {
-            change.changed().await.ok()?;
-        }
-        let tick = runtime.now() + Timer::TIMER_INTERVAL;
-        runtime.sleep_until(next.map_or(tick, |next| next.min(tick))).await;
+        let fire_at = match fire_again_by {
+            Some(deadline) => deadline.min(runtime.now() + Timer::TIMER_INTERVAL),
+            // Nothing can become due until a lease changes.
+            None => {
+                lease_changes.changed().await.ok()?;
+                runtime.now() + Timer::TIMER_INTERVAL
+            }
+        };
+        runtime.sleep_until(fire_at).await;
     }
 }
 
-/// Lets the replicas confirm the primary while the Sentinels don't. The regular heartbeat would be
-/// too infrequent, since it waits for the Sentinels first. Ends when the node is dropped.
-pub(super) async fn keep_confirmed(weak: Weak<Node>) -> Option<()> {
+/// Sends extra heartbeats while the Sentinels don't confirm that the server is still the primary.
+/// Its replicas confirm that instead, by acknowledging those writes. The regular heartbeat would be
+/// too infrequent, since it waits for the Sentinels first.
+pub(super) async fn keep_confirming_primary(weak: Weak<Node>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     loop {
         let node = weak.upgrade()?;
         let now = runtime.now();
-        let mut due =
-            node.registration()?.replicas_need_heartbeat().unwrap_or(now + HEARTBEAT_INTERVAL);
-        if due <= now {
-            // The usual heartbeat deals with a failure.
-            let _failed = node.publish().await;
-            due = now + REPLICA_HEARTBEAT_INTERVAL;
-        }
+        let wake_at = match node.registration()?.replicas_need_heartbeat() {
+            Some(due) if due <= now => {
+                // The manifest is written by a heartbeat. The regular one deals with a failure.
+                let _failed = node.write_manifest().await;
+                now + REPLICA_HEARTBEAT_INTERVAL
+            }
+            Some(due) => due,
+            None => now + HEARTBEAT_INTERVAL,
+        };
 
         drop(node);
-        runtime.sleep_until(due).await;
+        runtime.sleep_until(wake_at).await;
+    }
+}
+
+/// Reads the pieces of other processes' manifests as soon as they are known to be missing from this
+/// process's copies. This sends no heartbeat, since many processes may be reconnecting at once.
+pub(super) async fn keep_reading_manifests(weak: Weak<Node>) -> Option<()> {
+    let pieces_are_missing = weak.upgrade()?.registration()?.pieces_are_missing();
+    loop {
+        pieces_are_missing.notified().await;
+        // Without a connection, this starts a reconnect, and the next heartbeat reads the pieces.
+        if let Some(link) = weak.upgrade()?.try_link(FIRST_LANE) {
+            link.session()?.read_missing_pieces().await;
+        }
     }
 }

@@ -1,63 +1,44 @@
-//! Makes the connections to one server, at its current address.
+//! [`Connector`] finds one server at its current address, and opens sockets to it.
 //!
-//! A connection for commands goes through these steps in `connect_or_keep`:
+//! It also holds the state that all connections to that server share. This file covers the first
+//! step of a connection, the *dial*: look up the address, connect, and log in.
 //!
-//! 1. Dial: find the address, connect and log in. [`redial`] does that for a server that hangs.
-//! 2. Verify: read `INFO`, and let the [`Resolver`] check that this is the right server.
-//! 3. Admit: check its settings, and choose the scripts that it can run ([`Admission`]).
-//! 4. Enter its epoch: reclaim this process's leases, if the server may have lost them.
-//!
-//! A subscription (`listen`) needs only the first two. The *first promise* in `docs/guarantees.md`,
-//! that a running holder reclaims its leases in time, depends on how long these steps take.
+//! - [`setup`] has the remaining steps, and the methods that return finished connections.
+//! - [`redial`] decides when to dial again while a dial hangs.
 
 mod redial;
+mod setup;
 
 use std::{
     fmt,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{
     __internal::{Mutex, Opaque, timeout},
-    Error, Result, Runtime, Timestamp,
+    Error, Result, Runtime,
 };
 use leasehold_net::{PROBE_DELAY, PROMPT_REACTION};
 use redis::{ConnectionAddr, Msg};
 use tokio::sync::{mpsc, oneshot};
 
-use self::redial::{OnTimeout, Redial};
-use super::{
-    admission::Admission, link::Link, resolver::Resolver, send_queue::SendQueue, state::ServerState,
-};
+pub(crate) use self::setup::Dialing;
+use super::{admission::Admission, link::Link, resolver::Resolver, state::ServerState};
 use crate::{
     config::{RedisConfig, ScriptPath, Stores},
-    connection::{Address, Connection, Dialer, Ended, Messages, Moved, ServerClock, Socket},
-    error,
-    info::ServerInfo,
+    connection::{Address, Dialer, Moved, ServerClock, Socket},
     recovery::{Process, Registration, Setup},
     timing::PROMPT_ROUND_TRIP,
 };
 
-/// The usual upper bound on the time until a majority of Sentinels names a successor.
-const CONFIRMATION_TIME: Duration = Duration::from_secs(3);
-
-/// Resolves a server, connects, verifies it, and reports this process's leases. Clones share their
-/// state.
+/// Makes the connections to one server. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Connector(Opaque<Inner>);
-
-/// How to dial a server that does not respond at once.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Dialing {
-    Once,
-    /// Knocks each second, and dials again as [`Redial`] decides.
-    EachSecond,
-}
-
-/// The address that was dialed, the signal for its next change, and the socket.
-pub(super) type Dialed = (ConnectionAddr, Moved, Socket);
 
 struct Inner {
     dialer: Arc<Dialer>,
@@ -65,6 +46,31 @@ struct Inner {
     admission: Admission,
     script_path: ScriptPath,
     server: Arc<ServerState>,
+}
+
+/// What a socket is opened for.
+#[derive(Clone)]
+pub(super) enum Purpose {
+    Commands,
+    /// Pub/sub messages, which are passed to this channel.
+    Subscription(mpsc::UnboundedSender<Msg>),
+}
+
+impl Purpose {
+    fn into_message_sender(self) -> Option<mpsc::UnboundedSender<Msg>> {
+        match self {
+            Self::Commands => None,
+            Self::Subscription(sender) => Some(sender),
+        }
+    }
+}
+
+/// The result of a dial.
+pub(super) struct Dialed {
+    address: ConnectionAddr,
+    /// Signals that the server is no longer at that address.
+    moved: Moved,
+    pub(super) socket: Socket,
 }
 
 impl Connector {
@@ -77,163 +83,38 @@ impl Connector {
         resolver: impl Resolver + 'static,
     ) -> Result<Self> {
         let shard = resolver.shard();
+        let in_cluster = shard.is_some();
         let address = Arc::new(Address::new(address));
-        let clock = ServerClock::default();
         let resolver = Arc::new(resolver);
         let keyspace = Arc::new(Mutex::new(config.keyspace()?));
 
-        let number = shard.unwrap_or_default();
+        // Outside of a Cluster, the only server counts as shard 0.
+        let shard = shard.unwrap_or_default();
         let majority = Arc::clone(&resolver);
         let database = config.database()?;
         let registration =
-            Registration::new(config, process, number, majority, &address, database, &keyspace)
-                .map(Arc::new);
+            Registration::new(config, process, shard, majority, &address, database, &keyspace);
 
+        let server = ServerState {
+            address,
+            process: Arc::clone(process),
+            keyspace,
+            registration: registration.map(Arc::new),
+            clock: ServerClock::default(),
+            wrote_in_bulk: AtomicBool::new(false),
+            is_loading: AtomicBool::new(false),
+        };
         Ok(Self(Opaque::new(Inner {
             dialer: Arc::clone(dialer),
             resolver,
-            admission: Admission::new(config, shard.is_some()),
-            script_path: config.script_path(shard.is_some()),
-            server: Arc::new(ServerState {
-                address,
-                process: Arc::clone(process),
-                keyspace,
-                registration,
-                clock,
-                wrote_in_bulk: false.into(),
-                is_loading: false.into(),
-            }),
+            admission: Admission::new(config, in_cluster),
+            script_path: config.script_path(in_cluster),
+            server: Arc::new(server),
         })))
     }
 
-    /// Makes a connection for commands.
-    pub(crate) fn connect(&self, dialing: Dialing) -> BoxFuture<'_, Result<Link>> {
-        self.connect_or_keep(dialing, &|_| {}, drop)
-    }
-
-    /// Like [`connect`](Self::connect), but if that fails because a primary with TLS is slow and
-    /// still loading its data, `keep` receives the connection.
-    pub(super) fn connect_or_keep<'a>(
-        &'a self,
-        dialing: Dialing,
-        on_timeout: OnTimeout<'a>,
-        keep: impl FnOnce(Link) + Send + 'a,
-    ) -> BoxFuture<'a, Result<Link>> {
-        Box::pin(async move {
-            let Inner { dialer, resolver, server, .. } = &*self.0;
-            let began = dialer.real_time.now();
-            let (address, moved, socket) = match dialing {
-                Dialing::Once => self.dial(None).await?,
-                Dialing::EachSecond => Redial::new(self, None, on_timeout).run().await?,
-            };
-            let dial_time = dialer.real_time.now().since(began);
-            socket.commands.detector().count_stalls();
-
-            let info = self.verify(&socket).await?;
-            let ended = Ended::new(&socket, moved);
-            let keyspace = server.keyspace.lock().clone();
-            let cluster_keyspace = resolver.shard().map(|_| keyspace.clone());
-            if info.is_cluster_node() && cluster_keyspace.is_none() {
-                return Err(error::node_of_a_cluster());
-            }
-
-            let with_scripts = |scripts| {
-                let socket = socket.clone();
-                let address = address.clone();
-                let ended = ended.clone();
-                Connection::new(
-                    socket,
-                    address,
-                    ended,
-                    scripts,
-                    cluster_keyspace.clone(),
-                    &dialer.runtime,
-                )
-            };
-            let (connection, settings) =
-                self.0.admission.admit(&info, &keyspace, with_scripts).boxed().await?;
-
-            let queue =
-                SendQueue::start(&connection, server, &settings, self.0.script_path, dialer);
-            let link = Link::new(connection, settings, queue, Arc::clone(server));
-            // No operation gets the connection before this process has reported its leases on it.
-            if let Err(error) = self.enter_epoch(&link, &info).boxed().await {
-                let is_slow = link.is_loading_slowly()
-                    || (error::is_loading(&error) && self.is_backlogged(&link, dial_time));
-                // Waiting only saves TLS handshakes, and a replica grants no lock afterwards.
-                if is_slow && dialer.is_tls() && !info.is_replica() {
-                    server.is_loading.store(true, Ordering::Relaxed);
-                    keep(link);
-                }
-                return Err(error);
-            }
-
-            server.is_loading.store(false, Ordering::Relaxed);
-            link.commands().detector().note_established();
-            Ok(link)
-        })
-    }
-
-    /// Whether a fleet's handshakes seem to delay the server. While it loads, it responds in
-    /// bursts, so `LOADING` itself can be prompt. A slow dial alone may be due to a proxy, and only
-    /// a slow response shows that the first promise no longer applies.
-    fn is_backlogged(&self, link: &Link, dial_time: Duration) -> bool {
-        self.dialer().keeps_slow_handshake()
-            && dial_time > PROBE_DELAY
-            && link.commands().detector().max_latency() > PROMPT_ROUND_TRIP
-    }
-
-    /// Whether a connection was kept at a loading server, and none has succeeded since.
-    pub(crate) fn awaits_loading(&self) -> bool {
-        self.0.server.is_loading.load(Ordering::Relaxed)
-    }
-
-    /// Lets a new connection enter its server's epoch. A successor refuses that until most
-    /// Sentinels name it, and is asked again on the same connection, to spare it the handshakes.
-    async fn enter_epoch(&self, link: &Link, info: &ServerInfo) -> Result<()> {
-        let runtime = self.runtime();
-        let until = runtime.now() + CONFIRMATION_TIME;
-        loop {
-            let rejection = match link.enter_epoch(info, Timestamp::MAX).await {
-                Err(error) if error.code() == Some(error::UNCONFIRMED) => error,
-                entered => return entered,
-            };
-
-            runtime.sleep(PROMPT_ROUND_TRIP).await;
-            self.find_server().await?;
-            if link.has_ended() || runtime.now() >= until {
-                return Err(rejection);
-            }
-        }
-    }
-
-    /// Makes a connection that subscribes to these channels, and returns when the server has
-    /// confirmed them. The connection is useful until its messages end or the server moves.
-    ///
-    /// A reconnection passes `on_timeout`, and may then outlast the `connection_timeout`.
-    pub(crate) async fn listen(
-        &self,
-        channels: &[String],
-        on_timeout: Option<OnTimeout<'_>>,
-    ) -> Result<(Socket, Messages, Moved)> {
-        let (sender, messages) = mpsc::unbounded_channel();
-        let (_address, moved, socket) =
-            match on_timeout.filter(|_| self.dialer().keeps_slow_handshake()) {
-                Some(on_timeout) => Redial::new(self, Some(sender), on_timeout).run().await?,
-                None => self.dial(Some(sender)).await?,
-            };
-
-        self.verify(&socket).await?;
-        socket.commands.subscribe(channels).await.map_err(error::connecting)?;
-        socket.commands.detector().note_established();
-        Ok((socket, messages, moved))
-    }
-
     /// Finds the server, connects, and logs in.
-    pub(super) fn dial(
-        &self,
-        messages: Option<mpsc::UnboundedSender<Msg>>,
-    ) -> BoxFuture<'_, Result<Dialed>> {
+    fn dial(&self, purpose: Purpose) -> BoxFuture<'_, Result<Dialed>> {
         Box::pin(async move {
             if !self.runtime().can_spawn() {
                 let message = "leasehold-redis needs a running tokio runtime: connect and call within one, such as under `#[tokio::main]`";
@@ -241,65 +122,72 @@ impl Connector {
             }
 
             self.find_server().await?;
-            self.open(messages).await
+            self.open(purpose).await
         })
     }
 
-    /// Connects to the last known address, and authenticates.
-    pub(super) async fn open(
-        &self,
-        messages: Option<mpsc::UnboundedSender<Msg>>,
-    ) -> Result<Dialed> {
+    /// Connects to the last known address, and logs in.
+    pub(super) async fn open(&self, purpose: Purpose) -> Result<Dialed> {
         let (address, moved) = self.address().watch();
-        let socket = self.0.dialer.open(&address, messages).boxed().await?;
-        Ok((address, moved, socket))
+        let socket = self.0.dialer.open(&address, purpose.into_message_sender()).boxed().await?;
+        Ok(Dialed { address, moved, socket })
     }
 
     /// Updates the server's address.
     ///
-    /// A holder can't wait for silent Sentinels, since a primary that has restarted opens without
-    /// them. So it tries the last address while discovery continues.
-    pub(super) async fn find_server(&self) -> Result<()> {
+    /// A process that holds leases can't wait for silent Sentinels: the primary may have restarted,
+    /// and its quarantine would end meanwhile. So the process waits only briefly, and then tries
+    /// the last address while the lookup continues.
+    async fn find_server(&self) -> Result<()> {
         if self.0.resolver.setup() != Setup::Sentinels || !self.is_holder() {
             return self.0.resolver.resolve(self.address()).await;
         }
 
-        let (sender, result) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let connector = self.clone();
         self.runtime().spawn(Box::pin(async move {
-            drop(sender.send(connector.0.resolver.resolve(connector.address()).await));
+            let resolved = connector.0.resolver.resolve(connector.address()).await;
+            drop(sender.send(resolved));
         }));
 
-        let result = timeout(self.runtime().clock(), PROMPT_ROUND_TRIP, result).await;
-        result.and_then(Result::ok).unwrap_or(Ok(()))
+        match timeout(self.runtime().clock(), PROMPT_ROUND_TRIP, receiver).await {
+            Some(Ok(resolved)) => resolved,
+            // The lookup is still running, or was cancelled.
+            None | Some(Err(_)) => Ok(()),
+        }
     }
 
     fn is_holder(&self) -> bool {
         self.registration().is_some_and(|registration| registration.is_holding())
     }
 
-    /// Knocks once, and returns the server's reaction time if it reacts `within` this time.
-    pub(crate) async fn knock(&self, within: Duration) -> Option<Duration> {
+    /// Sends a *knock*: a few bytes on a new connection without a handshake, which show whether the
+    /// server reacts at all. Returns the reaction time, or `None` if `limit` passes first.
+    pub(crate) async fn knock(&self, limit: Duration) -> Option<Duration> {
         let dialer = &self.0.dialer;
         let address = self.address().get();
-        timeout(dialer.real_time.clock(), within, dialer.knock(&address)).await
+        timeout(dialer.real_time.clock(), limit, dialer.knock(&address)).await
     }
 
-    /// Waits while the server holds back the command that was just sent on `link`, as in a pause of
-    /// writes. For a silent server, this ends about when the response is overdue.
-    pub(super) fn outwait_stall<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, ()> {
+    /// Waits while the server is *stalled*: it is alive, but holds back the command that was just
+    /// sent on `link`, as in a pause of writes. For a dead server, this ends about when the
+    /// response is overdue.
+    pub(super) fn wait_while_stalled<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let runtime = &self.0.dialer.real_time;
             let detector = link.commands().detector();
             let round_trip = detector.round_trip();
 
-            // The connection's own knock would come only when the response is overdue.
+            // Knock once the response is slightly late. The failure detector would do that only
+            // when the response is overdue.
             runtime.sleep(round_trip + PROMPT_REACTION).await;
-            if self.knock(round_trip * 2 + PROBE_DELAY - PROMPT_REACTION).await.is_none() {
+            let limit = round_trip * 2 + PROBE_DELAY - PROMPT_REACTION;
+            let is_server_alive = self.knock(limit).await.is_some();
+            if !is_server_alive {
                 return;
             }
 
-            // A probe and its monitor connection need this long to find the stall.
+            // The failure detector needs this long to diagnose a stall.
             runtime.sleep(PROBE_DELAY * 3).await;
             while detector.is_stalled(runtime.now()) {
                 runtime.sleep(PROBE_DELAY).await;
@@ -307,11 +195,10 @@ impl Connector {
         })
     }
 
-    /// Reads the server's `INFO`, and fails if the resolver expects another server or role.
-    async fn verify(&self, socket: &Socket) -> Result<ServerInfo> {
-        let info = self.0.dialer.set_name_and_read_info(socket).await?;
-        self.0.resolver.verify(&socket.commands, &info, self.is_holder()).await?;
-        Ok(info)
+    /// Whether an attempt has found the server slowly loading its data, and none has succeeded
+    /// since.
+    pub(crate) fn awaits_loading(&self) -> bool {
+        self.0.server.is_loading.load(Ordering::Relaxed)
     }
 
     /// The server's current address.
@@ -337,7 +224,7 @@ impl Connector {
         *keyspace = keyspace.on_node(number);
     }
 
-    /// Whether records were written in bulk since this was last called.
+    /// Whether records without a Redis TTL were written in bulk since this was last called.
     pub(super) fn take_wrote_in_bulk(&self) -> bool {
         self.0.server.wrote_in_bulk.swap(false, Ordering::Relaxed)
     }
@@ -346,6 +233,7 @@ impl Connector {
         &self.0.dialer.runtime
     }
 
+    /// Whether a call without a deadline [waits through a stall](Self::wait_while_stalled).
     pub(super) fn outwaits_stalls(&self) -> bool {
         self.0.dialer.outwaits_stalls
     }
@@ -358,6 +246,7 @@ impl Connector {
         self.0.dialer.connection_timeout.get()
     }
 
+    /// What kind of data the backend keeps on the server.
     pub(crate) fn stores(&self) -> Stores {
         self.0.admission.stores
     }

@@ -1,0 +1,138 @@
+//! Notices a restart, a flush or a failover sooner than the next heartbeat would.
+//!
+//! A holder must reclaim its leases before the quarantine ends. So while this process holds a lease
+//! on a node, two background loops run twice a second:
+//!
+//! - [`keep_checking_epoch`] sends an *epoch check*, a no-op write that shows whether the server
+//!   has lost data, is no longer the primary, or has stopped responding.
+//! - [`keep_querying_voters`] asks the other primaries of a Cluster whether this one was replaced.
+//!
+//! A replaced primary may simply be silent. While an epoch check or a heartbeat (`watch.rs`) awaits
+//! its response, the other methods here therefore look for the new primary.
+
+use std::{
+    pin::{Pin, pin},
+    sync::Weak,
+    time::Duration,
+};
+
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, pending, select},
+};
+use leasehold_net::{DIAL_INTERVAL, PROBE_DELAY};
+
+use super::{
+    link::Link,
+    server::{FIRST_LANE, Node},
+};
+use crate::timing::EPOCH_CHECK_INTERVAL;
+
+/// The delay between two lookups of the primary while a connection is silent.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often the majority is queried while a response is pending.
+const MAJORITY_INTERVAL: Duration = EPOCH_CHECK_INTERVAL;
+
+pub(super) fn keep_checking_epoch(node: Weak<Node>) -> BoxFuture<'static, Option<()>> {
+    repeat_while_holding(node, |node| node.check_epoch().boxed()).boxed()
+}
+
+pub(super) fn keep_querying_voters(node: Weak<Node>) -> BoxFuture<'static, Option<()>> {
+    repeat_while_holding(node, |node| node.query_voters().boxed()).boxed()
+}
+
+/// Repeats `check` whenever this process holds a lease on the node. Returns `None` once the node is
+/// dropped.
+async fn repeat_while_holding(
+    weak: Weak<Node>,
+    check: fn(&Node) -> BoxFuture<'_, ()>,
+) -> Option<()> {
+    let runtime = weak.upgrade()?.connector.runtime().clone();
+    loop {
+        let node = weak.upgrade()?;
+        match node.registration()?.until_holding() {
+            // This process holds a lease.
+            None => {
+                check(&node).await;
+                drop(node);
+            }
+            Some(mut lease_changes) => {
+                drop(node);
+                lease_changes.changed().await.ok()?;
+            }
+        }
+        runtime.sleep(EPOCH_CHECK_INTERVAL).await;
+    }
+}
+
+impl Node {
+    async fn check_epoch(&self) {
+        // Without a connection, this starts a reconnect, which checks the epoch itself.
+        let Some(link) = self.try_link(FIRST_LANE) else { return };
+        let Some(session) = link.session() else { return };
+
+        let epoch_check = pin!(session.check_epoch());
+        let lookups = pin!(self.look_up_primary_while_late(&link));
+        self.with_majority_queries(pin!(select(epoch_check, lookups))).await;
+
+        // Start a reconnect if the connection has ended. `watch.rs` may still be waiting on it.
+        drop(self.try_link(FIRST_LANE));
+    }
+
+    /// Asks the primaries that vote in a failover. That is needed only if the successor that they
+    /// elect would not wait for this process's last confirmation of the old primary to expire.
+    async fn query_voters(&self) {
+        if let Some(registration) = self.registration()
+            && self.connector.resolver().has_short_window()
+        {
+            registration.query_majority().await;
+        }
+    }
+
+    /// Runs beside a request on `link`. If the response is unusually late, this looks up the
+    /// primary repeatedly, until the connection ends. The connections to the other Cluster nodes
+    /// may be dead too, and a lookup then replaces them.
+    async fn look_up_primary_while_late(&self, link: &Link) {
+        let mut delay = PROBE_DELAY;
+        while !link.has_ended() {
+            self.connector.runtime().sleep(delay).await;
+            let is_usually_faster = link.commands().detector().is_suspicious(PROBE_DELAY);
+            if is_usually_faster {
+                drop(self.connector.resolver().resolve(self.connector.address()).await);
+            }
+            delay = LOOKUP_INTERVAL;
+        }
+    }
+
+    /// Looks up the primary whenever the server is hung, that is, ignores new connections too. The
+    /// connections to such a server are kept, so no reconnect would discover its successor.
+    ///
+    /// This never returns, so `T` can be the output of the future that it is raced against.
+    pub(super) async fn look_up_primary_while_hung<T>(&self) -> T {
+        let has_hung_server = |link: Link| link.commands().detector().is_server_silent();
+        loop {
+            self.connector.runtime().sleep(DIAL_INTERVAL).await;
+            if self.try_link(FIRST_LANE).is_some_and(has_hung_server) {
+                drop(self.connector.resolver().resolve(self.connector.address()).await);
+            }
+        }
+    }
+
+    /// Awaits `work`. While that takes long, this asks the majority of the Sentinels or of the
+    /// Cluster's primaries which server is the primary.
+    pub(super) async fn with_majority_queries<T: Send>(
+        &self,
+        work: Pin<&mut (impl Future<Output = T> + Send)>,
+    ) -> T {
+        let endless_queries = pin!(async {
+            let Some(registration) = self.registration() else { return pending().await };
+            loop {
+                self.connector.runtime().sleep(MAJORITY_INTERVAL).await;
+                registration.query_majority().await;
+            }
+        });
+        let (output, _queries) = select(work, endless_queries).await.factor_first();
+        output
+    }
+}
