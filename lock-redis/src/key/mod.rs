@@ -9,13 +9,18 @@
 //! | `lh:here`, `lh:notes` | the registry of processes, and their manifests |
 //! | `lh:process:<id>` | the channel for messages to one process |
 //!
-//! In a Cluster, the text in braces decides the slot of a name. Names that belong to a server
-//! rather than a key end in a number in braces, which is chosen to put them on that server.
+//! This file converts between a lock key and the name of its *record*, the value that holds its
+//! state. `server_names` has the names that belong to no lock key. In a Cluster, the text in braces
+//! is a *hash tag*, which decides the slot of a name.
 
-use std::sync::LazyLock;
+mod server_names;
+mod slots;
 
 use leasehold::{Error, LockKey, Result};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+
+pub(crate) use self::slots::{SLOTS, slot};
+use self::slots::{hash_tag, tag_for_slot};
 
 /// Characters with a special meaning in a hash tag, a pattern, a list of keys or a line of text.
 const RESERVED: &AsciiSet = &CONTROLS
@@ -53,73 +58,39 @@ const MAX_PREFIX: usize = 128;
 #[derive(Clone, Debug)]
 pub(crate) struct Keyspace {
     prefix: String,
-    plain: bool,
+    layout: Layout,
     /// In a Cluster, the hash tag that places the per-server names, such as the registry, on one
     /// particular node.
-    tag: String,
+    node_tag: Option<String>,
 }
 
-/// The hash tag of a name: the text in its first braces, if there is any. It alone decides the slot
-/// of a Cluster.
-fn hash_tag(name: &str) -> Option<&str> {
-    let (_, rest) = name.split_once('{')?;
-    rest.split_once('}').map(|(tag, _)| tag).filter(|tag| !tag.is_empty())
+/// Where the state of a lock key is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Layout {
+    /// In a record under the prefix.
+    Records,
+    /// For `PlainRedis`: the lock is at the lock key itself, without the prefix. Its last token is
+    /// at `<prefix>:{<key>}:plain`, or at `<prefix>::<key>:plain` if the key has a hash tag. Either
+    /// way, both are in the same slot.
+    Plain,
 }
-
-/// How many slots a Cluster has.
-pub(crate) const SLOTS: usize = 16_384;
-
-/// The slot of a name.
-pub(crate) fn slot(name: &str) -> usize {
-    usize::from(hash_tag(name).unwrap_or(name).bytes().fold(0, crc16)) % SLOTS
-}
-
-fn crc16(crc: u16, byte: u8) -> u16 {
-    let mut crc = crc ^ (u16::from(byte) << 8);
-    for _ in 0..8 {
-        crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-    }
-    crc
-}
-
-/// For each slot, the smallest number that hashes to it.
-static TAGS: LazyLock<Vec<usize>> = LazyLock::new(|| {
-    let mut tags = vec![usize::MAX; SLOTS];
-    let mut missing = SLOTS;
-    let mut crcs = Vec::new();
-    while missing > 0 {
-        let number = crcs.len();
-        // A CRC extends that of its prefix, so each number needs only one step.
-        let without_last_digit = if number < 10 { 0 } else { crcs[number / 10] };
-        let crc = crc16(without_last_digit, b"0123456789"[number % 10]);
-        crcs.push(crc);
-
-        let tag = &mut tags[usize::from(crc) % SLOTS];
-        if *tag == usize::MAX {
-            *tag = number;
-            missing -= 1;
-        }
-    }
-    tags
-});
 
 /// The suffix of the name that stores a plain key's last token.
-const PLAIN: &str = ":plain";
+const PLAIN_SUFFIX: &str = ":plain";
 
 impl Keyspace {
     /// Validates the prefix, and creates its keyspace.
     pub(crate) fn new(prefix: &str) -> Result<Self> {
         let is_allowed =
             |c: char| c.is_ascii_alphanumeric() || matches!(c, ':' | '_' | '.' | '-' | '/');
-        let tag = prefix.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
-        let text = tag.unwrap_or(prefix);
+        let text = strip_braces(prefix).unwrap_or(prefix);
         if text.is_empty() || prefix.len() > MAX_PREFIX || !text.chars().all(is_allowed) {
             let bound = format!(
                 "1 to {MAX_PREFIX} bytes of letters, digits and `:_.-/`, optionally with braces around the whole prefix"
             );
             return Err(Error::invalid("prefix", format_args!("{prefix:?}"), bound));
         }
-        Ok(Self { prefix: prefix.to_owned(), plain: false, tag: String::new() })
+        Ok(Self { prefix: prefix.to_owned(), layout: Layout::Records, node_tag: None })
     }
 
     /// Whether the prefix is a hash tag, which puts all names into one slot.
@@ -132,65 +103,39 @@ impl Keyspace {
         if self.is_single_slot() { ('[', ']') } else { ('{', '}') }
     }
 
-    /// The names for plain keys. A lock key has its own name, without the prefix. Its last token is
-    /// at `<prefix>:{<key>}:plain`, or at `<prefix>::<key>:plain` if the key has a hash tag. Names
-    /// that belong to no key stay the same.
+    /// Switches to [`Layout::Plain`].
     pub(crate) fn for_plain_keys(self) -> Self {
-        Self { plain: true, ..self }
+        Self { layout: Layout::Plain, ..self }
     }
 
-    /// Returns a copy whose per-server names have `number` as their hash tag.
-    pub(crate) fn on_node(&self, number: usize) -> Self {
-        Self { tag: format!("{{{number}}}"), ..self.clone() }
-    }
-
-    pub(crate) fn is_on_node(&self) -> bool {
-        !self.tag.is_empty()
-    }
-
-    /// A per-server name, which belongs to no lock key.
-    fn keyless_name(&self, name: &str) -> String {
-        [&self.prefix, ":", name, &self.tag].concat()
-    }
-
-    /// The names that a script on this record declares in a Cluster. The source of a slot migration
-    /// rejects access to any missing name, even one that the running script has just deleted. One
-    /// of these names therefore never exists, so that the script is rejected before it starts. The
-    /// scripts for plain keys read such a name before they delete anything.
+    /// The names that a script on this record declares as its `KEYS` in a Cluster.
+    ///
+    /// While a slot migrates, its old server rejects access to any missing name, even one that the
+    /// running script has just deleted. A script could thus fail halfway. To prevent that, the
+    /// second name never exists, so that the server rejects the script before it starts.
+    ///
+    /// For a plain key, the second name is that of its token. Its scripts instead read a missing
+    /// name before they delete anything.
     pub(crate) fn declared_names(&self, record: &str) -> Vec<String> {
-        if self.plain {
-            let name = match hash_tag(record) {
-                Some(_) => [":", record].concat(),
-                None => ["{", record, "}"].concat(),
-            };
-            return vec![record.to_owned(), [&self.prefix, ":", &name, PLAIN].concat()];
+        let second = match self.layout {
+            Layout::Records => [record, ":-"].concat(),
+            Layout::Plain => self.plain_token_name(record),
+        };
+        vec![record.to_owned(), second]
+    }
+
+    /// The name that stores the last token of a plain key.
+    fn plain_token_name(&self, key: &str) -> String {
+        match hash_tag(key) {
+            Some(_) => [&self.prefix, "::", key, PLAIN_SUFFIX].concat(),
+            None => [&self.prefix, ":{", key, "}", PLAIN_SUFFIX].concat(),
         }
-        vec![record.to_owned(), [record, ":-"].concat()]
     }
 
-    /// In a Cluster, the name of the token floor that is in the same slot as this record.
+    /// In a Cluster, the name of the *token floor* in this record's slot. That number is at least
+    /// the last token of every deleted record.
     pub(crate) fn floor_of(&self, record: &str) -> String {
-        format!("{}:floor{{{}}}", self.prefix, TAGS[slot(record)])
-    }
-
-    /// The name of the epoch id, on a server whose `INFO` shows none.
-    pub(crate) fn stored_epoch_id(&self) -> String {
-        self.keyless_name("mark")
-    }
-
-    /// The name of the registry, which has the processes that may hold leases.
-    pub(crate) fn registry(&self) -> String {
-        self.keyless_name("here")
-    }
-
-    /// The name of the manifests, which list the leases of the registered processes.
-    pub(crate) fn manifests(&self) -> String {
-        self.keyless_name("notes")
-    }
-
-    /// The name of the set with the expiry times of manifest pieces and revocations.
-    pub(crate) fn manifest_expiries(&self) -> String {
-        self.keyless_name("notes:ends")
+        format!("{}:floor{{{}}}", self.prefix, tag_for_slot(slot(record)))
     }
 
     /// The name of the key's record.
@@ -202,8 +147,9 @@ impl Keyspace {
 
     /// Appends the name of the key's record.
     pub(crate) fn push_record(&self, text: &mut String, key: &str) {
-        if self.plain {
-            return text.push_str(key);
+        if self.layout == Layout::Plain {
+            text.push_str(key);
+            return;
         }
 
         let (open, close) = self.delimiters();
@@ -218,98 +164,59 @@ impl Keyspace {
         text.push(close);
     }
 
-    /// The names that the heartbeat script uses.
-    pub(crate) fn heartbeat_keys(&self) -> Vec<String> {
-        let [awaited, ends] = ["awaited", "noted"].map(|name| self.keyless_name(name));
-        vec![
-            self.epoch(),
-            self.registry(),
-            awaited,
-            self.manifests(),
-            ends,
-            self.manifest_expiries(),
-        ]
-    }
-
-    /// The name that holds the server's epoch, and whether new locks are granted.
-    pub(crate) fn epoch(&self) -> String {
-        self.keyless_name("life")
-    }
-
-    /// A name that no record has, for checks that change nothing.
-    pub(crate) fn probe(&self) -> String {
-        self.keyless_name("probe")
-    }
-
-    /// Two more unused names. They are in different slots unless the prefix is a hash tag.
-    pub(crate) fn cross_slot_probes(&self) -> [String; 2] {
-        ["probe:1", "probe:2"].map(|name| self.keyless_name(name))
-    }
-
     /// The prefix of every name.
     pub(crate) fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// The channel on which scripts notify one process.
-    pub(crate) fn process(&self, process: &str) -> String {
-        self.keyless_name(&["process:", process].concat())
-    }
-
-    /// The channel on which the heartbeat script notifies all processes of a new epoch.
-    pub(crate) fn epochs(&self) -> String {
-        format!("{}:epoch", self.prefix)
-    }
-
-    /// The start of the names of the channels for registry entries. All databases share channels.
-    pub(crate) fn entry_channels(&self, database: i64) -> String {
-        format!("{}:entries:{database}:", self.prefix)
-    }
-
-    /// The name from which the scripts derive the channels for revocations.
-    pub(crate) fn revocations(&self) -> String {
-        format!("{}:revoked", self.prefix)
-    }
-
-    /// The channel on which `revoke.lua` or `plain/revoke.lua` announces revocations.
-    pub(crate) fn revocations_to_subscribe(&self, is_cluster: bool) -> String {
-        let suffix = if self.plain && !is_cluster { "" } else { ":keys" };
-        self.revocations() + suffix
-    }
-
     /// The lock key whose record or last token is stored under this name. `None` for any other
     /// name.
-    pub(crate) fn key(&self, record: &str) -> Option<LockKey> {
-        if self.plain {
-            let rest = record.strip_prefix(&self.prefix)?.strip_prefix(':')?;
-            let rest = rest.strip_suffix(PLAIN)?;
-            let whole = || rest.strip_prefix('{')?.strip_suffix('}');
-            return LockKey::new(rest.strip_prefix(':').or_else(whole)?).ok();
+    pub(crate) fn key(&self, name: &str) -> Option<LockKey> {
+        let unprefixed = name.strip_prefix(&self.prefix)?.strip_prefix(':')?;
+        if self.layout == Layout::Plain {
+            // The inverse of `plain_token_name`.
+            let wrapped = unprefixed.strip_suffix(PLAIN_SUFFIX)?;
+            let key = wrapped.strip_prefix(':').or_else(|| strip_braces(wrapped))?;
+            return LockKey::new(key).ok();
         }
 
         let (open, close) = self.delimiters();
-        let delimited = record.strip_prefix(&self.prefix)?.strip_prefix(':')?;
-        let encoded = delimited.strip_prefix(open)?.strip_suffix(close)?;
+        let encoded = unprefixed.strip_prefix(open)?.strip_suffix(close)?;
         let decoded = percent_decode_str(encoded).decode_utf8().ok()?;
         // Each key has exactly one encoding, so a name with another one is not Leasehold's.
-        LockKey::new(decoded).ok().filter(|key| self.record(key) == record)
+        LockKey::new(decoded).ok().filter(|key| self.record(key) == name)
     }
 
     /// The `MATCH` pattern for the names of all keys that begin with `prefix`. Special characters
     /// in `prefix` are encoded or escaped, so that they match only themselves.
     pub(crate) fn records_under(&self, prefix: &str) -> String {
-        if self.plain {
-            let special = |c| matches!(c, '*' | '?' | '[' | ']' | '\\');
-            let escaped =
-                prefix.chars().flat_map(|c| special(c).then_some('\\').into_iter().chain([c]));
-            return format!("{}:[{{:]{}*{PLAIN}", self.prefix, escaped.collect::<String>());
+        if self.layout == Layout::Plain {
+            // `[{:]` matches both forms of `plain_token_name`.
+            return format!("{}:[{{:]{}*{PLAIN_SUFFIX}", self.prefix, escape_glob(prefix));
         }
 
         let (open, close) = self.delimiters();
+        // Square brackets are special in a pattern, and braces are not.
         let escape = if self.is_single_slot() { r"\" } else { "" };
         let encoded = utf8_percent_encode(prefix, RESERVED);
         format!("{}:{escape}{open}{encoded}*{escape}{close}", self.prefix)
     }
+}
+
+fn strip_braces(text: &str) -> Option<&str> {
+    text.strip_prefix('{')?.strip_suffix('}')
+}
+
+/// Puts a backslash before each character that is special in a `MATCH` pattern.
+fn escape_glob(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if matches!(character, '*' | '?' | '[' | ']' | '\\') {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
 }
 
 #[cfg(test)]
@@ -373,8 +280,8 @@ mod tests {
 
     #[test]
     fn each_slot_has_its_own_token_floor() -> Result<()> {
-        for (expected, tag) in TAGS.iter().enumerate() {
-            assert_eq!(slot(&tag.to_string()), expected);
+        for expected in 0..SLOTS {
+            assert_eq!(slot(&tag_for_slot(expected).to_string()), expected);
         }
 
         // This name is part of the stored format.

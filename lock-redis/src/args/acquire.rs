@@ -1,0 +1,177 @@
+//! The arguments of an acquire: [`AcquireArgs`] for the request, and a [`Ticket`] if it may queue.
+//!
+//! A *record* is the Redis value that holds the state of a lock key. A *claim* is the part of it
+//! that comes from the request: the lease id, the minimum hold and the holder.
+
+use std::{
+    iter,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use leasehold::{
+    __internal::hold_outlasts_ttl,
+    LeaseId, Timestamp,
+    backend::{AcquireRequest, ResumeRequest},
+};
+
+use super::{micros, push_id, push_number};
+use crate::{key::Keyspace, scripts::MAX_FAST_TTL};
+
+/// A request, with the arguments of `acquire.lua` that depend only on the request.
+#[derive(Debug)]
+pub(crate) struct AcquireArgs {
+    pub(crate) request: AcquireRequest,
+    /// The Redis key of each record on its own line, followed by the claim. One buffer holds them
+    /// all, to save allocations.
+    text: String,
+    /// The offset in `text` at which the first Redis key ends.
+    first_record_end: usize,
+    /// The offset at which the claim begins.
+    claim_start: usize,
+    /// The lease to replace, if these are the arguments of `resume.lua`.
+    pub(crate) resumes: Option<LeaseId>,
+    pub(crate) dispatch: Dispatch,
+}
+
+impl AcquireArgs {
+    pub(crate) fn new(request: &AcquireRequest, keyspace: &Keyspace) -> Self {
+        let mut text = String::with_capacity(160);
+        let mut first_record_end = None;
+        for key in request.keys() {
+            keyspace.push_record(&mut text, key);
+            first_record_end.get_or_insert(text.len());
+            text.push('\n');
+        }
+
+        let first_record_end = first_record_end.unwrap_or_default();
+        let claim_start = text.len();
+        push_claim(&mut text, request);
+        Self {
+            request: request.clone(),
+            text,
+            first_record_end,
+            claim_start,
+            resumes: None,
+            dispatch: Dispatch::default(),
+        }
+    }
+
+    /// The arguments for taking over a detached lease.
+    pub(crate) fn resuming(request: &ResumeRequest, keyspace: &Keyspace) -> Self {
+        Self { resumes: Some(request.from()), ..Self::new(request.to(), keyspace) }
+    }
+
+    /// The Redis key of the first record. Most requests have only one.
+    pub(crate) fn record(&self) -> &str {
+        &self.text[..self.first_record_end]
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = &str> {
+        let others = &self.text[self.first_record_end + 1..self.claim_start];
+        iter::once(self.record()).chain(others.split_terminator('\n'))
+    }
+
+    pub(crate) fn claim(&self) -> &str {
+        &self.text[self.claim_start..]
+    }
+
+    /// Whether the record can be deleted on release. It must stay if it has to enforce a minimum
+    /// hold, or to reject a later acquire with the same id.
+    pub(crate) fn needs_no_record(&self) -> bool {
+        self.request.has_single_use_id() && self.request.min_hold().is_none()
+    }
+
+    /// Whether `group.lua`, which runs a batch of simple operations, can execute this request.
+    pub(crate) fn fits_group(&self) -> bool {
+        let request = &self.request;
+        request.mode().is_exclusive()
+            && request.keys().len() == 1
+            && request.ttl().get() <= MAX_FAST_TTL
+            && !hold_outlasts_ttl(request)
+            && self.resumes.is_none()
+    }
+}
+
+/// Appends the claim: `<id> <minimum hold in µs, or 0> - <holder>`. The dash is a column of the
+/// record that only scripts fill in.
+fn push_claim(text: &mut String, request: &AcquireRequest) {
+    push_id(text, request.id());
+    match request.min_hold() {
+        None => text.push_str(" 0 - "),
+        Some(hold) => {
+            text.push(' ');
+            let rounded_up = micros(hold + Duration::from_nanos(999));
+            push_number(text, rounded_up);
+            text.push_str(" - ");
+        }
+    }
+    request.holder().encode_to(text);
+}
+
+/// Decides the race between the task that sends a request and a caller that cancels it. Whichever
+/// comes first wins.
+#[derive(Debug, Default)]
+pub(crate) struct Dispatch(AtomicU8);
+
+impl Dispatch {
+    const UNSENT: u8 = 0;
+    const SENT: u8 = 1;
+    const WITHDRAWN: u8 = 2;
+
+    /// Marks the request as sent. False if it was withdrawn, and must not be sent.
+    pub(crate) fn send(&self) -> bool {
+        self.0.compare_exchange(Self::UNSENT, Self::SENT, SeqCst, SeqCst) != Err(Self::WITHDRAWN)
+    }
+
+    /// Withdraws the request. False if it was sent already.
+    pub(crate) fn withdraw(&self) -> bool {
+        self.0.compare_exchange(Self::UNSENT, Self::WITHDRAWN, SeqCst, SeqCst) != Err(Self::SENT)
+    }
+
+    /// Undoes a withdrawal, when the caller retries.
+    pub(crate) fn reopen(&self) {
+        let _was_sent = self.0.compare_exchange(Self::WITHDRAWN, Self::UNSENT, SeqCst, SeqCst);
+    }
+}
+
+/// Asks the server to add the request to the key's queue, or to renew its entry there.
+#[derive(Clone, Debug)]
+pub(crate) struct Ticket {
+    /// How long the entry lasts unless it is renewed. Zero marks a [last](Self::last) call.
+    pub(crate) ttl: Duration,
+    /// The waiter's deadline, at which the entry ends in any case.
+    pub(crate) until: Timestamp,
+    /// The pub/sub channel on which the waiter's process listens for the grant.
+    pub(crate) channel: Arc<str>,
+    /// The latest deadline among this process's waiters for the key, if the call renews all their
+    /// tickets.
+    pub(crate) line_until: Option<Timestamp>,
+}
+
+impl Ticket {
+    /// The ticket of a waiter's last call, which takes its grant or leaves the queue.
+    pub(crate) const fn last(channel: Arc<str>) -> Self {
+        Self { ttl: Duration::ZERO, until: Timestamp::ORIGIN, channel, line_until: None }
+    }
+
+    pub(crate) const fn is_last(&self) -> bool {
+        self.ttl.is_zero()
+    }
+
+    /// The TTL to send at `now`, in µs, for an entry that must end by `until`. It is never zero,
+    /// which would mean a last call.
+    pub(crate) fn left(&self, until: Timestamp, now: Timestamp) -> u64 {
+        micros(self.ttl.min(until.since(now))).max(1)
+    }
+
+    /// Appends `<TTL> <channel>`, for a call at `now`.
+    pub(crate) fn push(&self, text: &mut String, now: Timestamp) {
+        push_number(text, if self.is_last() { 0 } else { self.left(self.until, now) });
+        text.push(' ');
+        text.push_str(&self.channel);
+    }
+}
