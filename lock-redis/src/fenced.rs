@@ -1,6 +1,7 @@
-//! A fenced key-value store on Redis.
+//! [`FencedRedis`], a key-value store that rejects stale holders. Each access is one call of
+//! `scripts/fenced.lua`.
 
-use std::pin::pin;
+use std::{pin::pin, sync::Arc};
 
 use async_trait::async_trait;
 use leasehold::{
@@ -13,7 +14,8 @@ use crate::{
     backend::RedisBackend,
     config::RedisConfig,
     error::unexpected_reply,
-    node::RetryPolicy,
+    node::{Link, RetryPolicy},
+    ops::Core,
     scripts::{Op, constants},
 };
 
@@ -69,41 +71,77 @@ impl FencedRedis {
         Ok(Self { redis: server.into().for_fenced_values().connect_lazy()? })
     }
 
-    /// Runs `fenced.lua`. The operation is `ACCESS_READ`, `ACCESS_WRITE` or `ACCESS_DELETE`.
-    async fn access(
-        &self,
-        name: &str,
-        fence: Fence,
-        operation: &'static str,
-        value: &[u8],
-    ) -> Result<FencedAccess<Option<Vec<u8>>>> {
+    /// Performs one access. If that is done, the result has the value from before it.
+    async fn access(&self, name: &str, fence: Fence, access: Access<'_>) -> Result<AccessResult> {
         let whole_name = checked_name(name)?.to_owned();
-        let name = name_as_key(name)?;
-        let token = fence.token.to_string();
-        let owner = fence.owner.expose_hex();
-        let shared = if fence.shared { constants::ACCESS_SHARED } else { "" }.as_bytes();
+        let key = name_as_key(name)?;
         // A write is never retried, since a delayed duplicate could undo a newer write.
-        let retry_policy = if operation == constants::ACCESS_READ {
-            RetryPolicy::UntilTimeout
-        } else {
-            RetryPolicy::Never
+        let (operation, value, retry_policy) = match access {
+            Access::Read => (constants::ACCESS_READ, Vec::new(), RetryPolicy::UntilTimeout),
+            Access::Write(value) => (constants::ACCESS_WRITE, value.to_vec(), RetryPolicy::Never),
+            Access::Delete => (constants::ACCESS_DELETE, Vec::new(), RetryPolicy::Never),
         };
-        let key = name.clone();
-        let value = value.to_vec();
 
-        let accessing = self.redis.run(|core| async move {
-            let args = &[token.as_bytes(), owner.as_bytes(), operation.as_bytes(), &value, shared];
-            let record = &[format!("{}:fenced", core.keyspace.record(&whole_name))];
-            let calling = core.nodes.call(&key, &record[0], retry_policy, |link| async move {
-                let accessing = pin!(async { link.queue().script(Op::Fenced, record, args).await });
-                read(&link.run_if_fit(link.runtime().now(), accessing).await?, fence)
-            });
-            calling.await
-        });
-
-        let access = accessing.await.map(|access| access.value);
-        access.map_err(|error| error.with_operation("fenced access").with_key(&name))
+        let call =
+            FencedCall { whole_name, key: key.clone(), fence, operation, value, retry_policy };
+        let result = self.redis.run(|core| call.run(core)).await;
+        result.map_err(|error| error.with_operation("fenced access").with_key(&key))
     }
+}
+
+#[derive(Clone, Copy)]
+enum Access<'a> {
+    Read,
+    Write(&'a [u8]),
+    Delete,
+}
+
+/// The outcome of an access, with the stored value if there was one.
+type AccessResult = FencedAccess<Option<Vec<u8>>>;
+
+/// One access. It owns its data, because it runs on the backend's thread.
+struct FencedCall {
+    whole_name: String,
+    /// See [`name_as_key`].
+    key: LockKey,
+    fence: Fence,
+    /// The script's word for the kind of access.
+    operation: &'static str,
+    /// The value to write, which other operations ignore.
+    value: Vec<u8>,
+    retry_policy: RetryPolicy,
+}
+
+impl FencedCall {
+    async fn run(self, core: Arc<Core>) -> Result<AccessResult> {
+        let token = self.fence.token.to_string();
+        let owner = self.fence.owner.expose_hex();
+        let shared = if self.fence.shared { constants::ACCESS_SHARED } else { "" };
+        let args = &[
+            token.as_bytes(),
+            owner.as_bytes(),
+            self.operation.as_bytes(),
+            &self.value,
+            shared.as_bytes(),
+        ];
+        let records = &[format!("{}:fenced", core.keyspace.record(&self.whole_name))];
+
+        let attempt = |link| access_on(link, records, args, self.fence);
+        Ok(core.nodes.call(&self.key, &records[0], self.retry_policy, attempt).await?.value)
+    }
+}
+
+/// Calls `fenced.lua` once on this connection.
+async fn access_on(
+    link: Link,
+    records: &[String],
+    args: &[&[u8]],
+    fence: Fence,
+) -> Result<AccessResult> {
+    let script = pin!(async { link.queue().script(Op::Fenced, records, args).await });
+    // Fails if the server's settings let it evict the stored fence.
+    let reply = link.run_if_fit(link.runtime().now(), script).await?;
+    parse_reply(&reply, fence)
 }
 
 /// The name of a value as a key, for errors and to choose a connection. Control characters are
@@ -113,42 +151,49 @@ fn name_as_key(name: &str) -> Result<LockKey> {
     LockKey::new(name).or_else(|_| LockKey::new(escaped()))
 }
 
-fn read(value: &Value, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
-    let shape = redis::from_redis_value_ref::<(u8, Option<Vec<u8>>)>(value);
-    let (code, rest) = shape.map_err(|_other| unexpected_reply(value))?;
-    let newest = || FencingToken::new(std::str::from_utf8(rest.as_deref()?).ok()?.parse().ok()?);
+/// Parses the reply, which is a code and a payload that depends on it.
+fn parse_reply(reply: &Value, fence: Fence) -> Result<AccessResult> {
+    let (code, payload): (u8, Option<Vec<u8>>) =
+        redis::from_redis_value_ref(reply).map_err(|_other| unexpected_reply(reply))?;
 
     match code {
         constants::FENCED_STALE => {
-            let newest = newest().ok_or_else(|| unexpected_reply(value))?;
+            let newest = payload.as_deref().and_then(parse_token);
+            let newest = newest.ok_or_else(|| unexpected_reply(reply))?;
             Ok(FencedAccess::Stale(StaleFence { shown: fence.token, newest }))
         }
-        constants::FENCED_DONE => Ok(FencedAccess::Done(rest)),
+        constants::FENCED_DONE => Ok(FencedAccess::Done(payload)),
         constants::FENCED_FUTURE_TOKEN => {
             let bound = "at most an hour ahead of the server's clock";
             Err(Error::invalid("fence", fence.token, bound))
         }
-        _ => Err(unexpected_reply(value)),
+        _ => Err(unexpected_reply(reply)),
     }
+}
+
+fn parse_token(digits: &[u8]) -> Option<FencingToken> {
+    FencingToken::new(str::from_utf8(digits).ok()?.parse().ok()?)
 }
 
 #[async_trait]
 impl FencedStore for FencedRedis {
     async fn read(&self, name: &str, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
-        self.access(name, fence, constants::ACCESS_READ, b"").await
+        self.access(name, fence, Access::Read).await
     }
 
     async fn write(&self, name: &str, fence: Fence, value: &[u8]) -> Result<FencedAccess<()>> {
-        Ok(done(&self.access(name, fence.for_writing()?, constants::ACCESS_WRITE, value).await?))
+        let result = self.access(name, fence.for_writing()?, Access::Write(value)).await?;
+        Ok(without_value(&result))
     }
 
     async fn remove(&self, name: &str, fence: Fence) -> Result<FencedAccess<()>> {
-        Ok(done(&self.access(name, fence.for_writing()?, constants::ACCESS_DELETE, b"").await?))
+        let result = self.access(name, fence.for_writing()?, Access::Delete).await?;
+        Ok(without_value(&result))
     }
 }
 
-fn done<T>(access: &FencedAccess<T>) -> FencedAccess<()> {
-    match access {
+fn without_value(result: &AccessResult) -> FencedAccess<()> {
+    match result {
         FencedAccess::Done(_) => FencedAccess::Done(()),
         FencedAccess::Stale(stale) => FencedAccess::Stale(*stale),
     }

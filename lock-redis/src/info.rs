@@ -5,6 +5,13 @@ use redis::{Cmd, RedisResult, Value};
 
 use crate::{error, reply, scripts::constants::EPOCH_HALF_LEN};
 
+/// The scripts need `ZADD … GT` and `SET … GET` from 6.2. Without them most locks still work, but
+/// recovery does not, and a flush gives a key two holders.
+const OLDEST_REDIS: Version = Version { major: 6, minor: 2 };
+const OLDEST_VALKEY: Version = Version { major: 7, minor: 2 };
+/// Valkey reports a later `redis_version` than this too.
+const FIRST_WITH_SCRIPT_FLAGS: Version = Version { major: 7, minor: 0 };
+
 /// The `INFO` that every new connection reads first, in one round trip.
 #[derive(Debug)]
 pub(crate) struct ServerInfo {
@@ -24,22 +31,25 @@ impl ServerInfo {
 
     /// Reads the responses to the [`commands`](Self::commands).
     pub(crate) fn read(results: Vec<RedisResult<Value>>) -> Result<Self> {
-        // The last two commands may be rejected, but each must get a response.
+        // An error without a code is not from the server, so the connection has failed.
         let mut errors = results.iter().filter_map(|result| result.as_ref().err());
         if let Some(error) = errors.find(|error| error.code().is_none()) {
             return Err(error::connecting(error.clone()));
         }
 
-        let mut results = results.into_iter().map(|result| result.map_err(error::connecting));
-        let mut next = || results.next().unwrap_or_else(|| Err(unexpected_info()));
-        let mut info = String::new();
-        for section in [next()?, next()?] {
-            info.push_str(reply::text(&section).ok_or_else(unexpected_info)?);
+        let mut results = results.into_iter();
+        let server = required_section(results.next())?;
+        let replication = required_section(results.next())?;
+        let mut text = String::new();
+        for section in [server, replication] {
+            text.push_str(reply::text(&section).ok_or_else(unexpected_info)?);
         }
-        if let Ok(memory) = next() {
-            info.push_str(reply::text(&memory).unwrap_or_default());
+
+        // The server may reject the remaining commands: `INFO memory` and `CLIENT SETNAME`.
+        if let Some(Ok(memory)) = results.next() {
+            text.push_str(reply::text(&memory).unwrap_or_default());
         }
-        Ok(Self { text: info })
+        Ok(Self { text })
     }
 
     pub(crate) fn is_replica(&self) -> bool {
@@ -62,12 +72,19 @@ impl ServerInfo {
         Some([digits("run_id")?, digits("master_replid")?].concat())
     }
 
-    /// The prefix of `id` that is stable throughout its epoch. The rest changes when the first
-    /// replica attaches, and also in a promotion, which begins a new epoch.
+    /// The *stem* of an epoch id: the part that stays the same throughout its epoch.
+    ///
+    /// The second half of the id comes from `master_replid`. That changes in a promotion, which
+    /// begins a new epoch, but also when the first replica attaches, which does not. So it counts
+    /// only on a server that was promoted.
     pub(crate) fn stem_of<'a>(&self, id: &'a str) -> &'a str {
         let was_promoted = field(&self.text, "second_repl_offset") != Some("-1");
-        id.get(..EPOCH_HALF_LEN).filter(|_| !was_promoted).unwrap_or(id)
+        if was_promoted { id } else { id.get(..EPOCH_HALF_LEN).unwrap_or(id) }
     }
+}
+
+fn required_section(result: Option<RedisResult<Value>>) -> Result<Value> {
+    result.ok_or_else(unexpected_info)?.map_err(error::connecting)
 }
 
 fn unexpected_info() -> Error {
@@ -88,36 +105,42 @@ pub(crate) fn mode(info: &str) -> Option<&str> {
 /// Rejects a server that is too old. Returns whether it supports script flags, as Redis 7 and
 /// Valkey do.
 pub(crate) fn check_server(info: &str) -> Result<bool> {
-    let Some(redis) = field(info, "redis_version").and_then(version) else {
+    let Some(redis) = field(info, "redis_version").and_then(Version::parse) else {
         return Err(Error::unsupported("the server's INFO names no redis_version"));
     };
-    match field(info, "valkey_version").and_then(version) {
-        Some(valkey) => at_least(valkey, (7, 2), "Valkey")?,
-        // The scripts need `ZADD … GT` and `SET … GET` from 6.2. Without them most locks still
-        // work, but recovery does not, and a flush gives a key two holders.
-        None => at_least(redis, (6, 2), "Redis")?,
+    match field(info, "valkey_version").and_then(Version::parse) {
+        Some(valkey) => valkey.require(OLDEST_VALKEY, "Valkey")?,
+        None => redis.require(OLDEST_REDIS, "Redis")?,
     }
 
     if field(info, "arch_bits") == Some("32") {
         let message = "a 32-bit server can't count microseconds exactly in a script";
         return Err(Error::unsupported(message));
     }
-    Ok(redis >= (7, 0))
+    Ok(redis >= FIRST_WITH_SCRIPT_FLAGS)
 }
 
-fn version(text: &str) -> Option<(u32, u32)> {
-    let mut parts = text.split('.');
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+struct Version {
+    major: u32,
+    minor: u32,
 }
 
-fn at_least(version: (u32, u32), min: (u32, u32), name: &str) -> Result<()> {
-    if version >= min {
-        return Ok(());
+impl Version {
+    fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.split('.');
+        Some(Self { major: parts.next()?.parse().ok()?, minor: parts.next()?.parse().ok()? })
     }
-    Err(Error::unsupported(format!(
-        "{name} {}.{} is older than the oldest supported, {}.{}",
-        version.0, version.1, min.0, min.1
-    )))
+
+    fn require(self, oldest: Self, product: &str) -> Result<()> {
+        if self >= oldest {
+            return Ok(());
+        }
+        Err(Error::unsupported(format!(
+            "{product} {}.{} is older than the oldest supported, {}.{}",
+            self.major, self.minor, oldest.major, oldest.minor
+        )))
+    }
 }
 
 #[cfg(test)]
@@ -128,13 +151,13 @@ mod tests {
 
     #[test]
     fn redis_6_2_and_valkey_7_2_or_newer_are_supported() {
-        // The result is whether the server supports script flags.
-        assert!(!check_server("redis_version:6.2.14\r\narch_bits:64\r\n").unwrap());
-        assert!(check_server("redis_version:7.0.15\r\n").unwrap());
-        assert!(
-            check_server("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:9.1.2\r\n")
-                .unwrap()
-        );
+        let has_script_flags = |info| check_server(info).unwrap();
+
+        assert!(!has_script_flags("redis_version:6.2.14\r\narch_bits:64\r\n"));
+        assert!(has_script_flags("redis_version:7.0.15\r\n"));
+        assert!(has_script_flags(
+            "redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:9.1.2\r\n"
+        ));
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Completes shared work in the background if the caller that began it is cancelled.
 //!
-//! Callers take turns at work such as a heartbeat. The next one has waited almost as long as the
-//! cancelled one, so on a slow server each could restart the work, and time out before its end.
+//! Several callers may need the same work, such as a heartbeat, which one of them does while the
+//! others wait. If that one times out, the next has little time left too. On a slow server, each
+//! would then restart the work, and none would finish it.
 
 use std::{future::poll_fn, task::Poll};
 
@@ -12,7 +13,7 @@ use leasehold::Runtime;
 /// spawned on the backend's thread.
 ///
 /// Without such a thread, `work` is dropped. The caller's executor might never run again, and
-/// `work` would keep its locks.
+/// `work` would keep the mutexes that it holds.
 pub(crate) async fn uncancellable<T: 'static>(runtime: &Runtime, work: BoxFuture<'static, T>) -> T {
     let mut unfinished = SpawnOnDrop { runtime, work: Some(work) };
     poll_fn(|context| {
@@ -25,6 +26,7 @@ pub(crate) async fn uncancellable<T: 'static>(runtime: &Runtime, work: BoxFuture
     .await
 }
 
+/// Holds the work between polls.
 struct SpawnOnDrop<'a, T: 'static> {
     runtime: &'a Runtime,
     work: Option<BoxFuture<'static, T>>,

@@ -1,7 +1,8 @@
 //! Tokio's `watch` channel, with receivers that are woken in the order in which they began to wait.
 //!
 //! Tokio wakes them in a random order. That would decide which of them sends first, so no
-//! simulated run could be repeated.
+//! simulated run could be repeated. Here, tokio's channel only stores the value, and receivers wait
+//! on a [`Notify`], which is FIFO.
 
 use std::{ops::Deref, sync::Arc};
 
@@ -22,6 +23,7 @@ pub(crate) struct Sender<T> {
     notifier: Notifier,
 }
 
+/// Wakes the receivers, also when it is dropped.
 #[derive(Debug, Default)]
 struct Notifier(Arc<Notify>);
 
@@ -85,7 +87,10 @@ impl<T: Send + Sync> Receiver<T> {
     /// Waits for a value that this receiver has not seen. An error if the sender is gone.
     pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
         loop {
+            // Created before the check, so that no change between the two is missed.
             let notified = self.notifier.notified();
+            // Only check tokio's channel, without waiting on it. `unconstrained` keeps tokio's
+            // cooperative budget from hiding a change.
             match unconstrained(self.value.changed()).now_or_never() {
                 Some(changed) => return changed,
                 None => notified.await,
@@ -124,25 +129,34 @@ mod tests {
 
     use super::*;
 
+    /// Makes 20 receivers wait for the value 1, and then passes the sender to `wake`, which may
+    /// keep it alive. Asserts that they finish in order, and returns their results.
+    fn assert_fifo_wake_up(
+        wake: fn(Sender<u8>) -> Option<Sender<u8>>,
+    ) -> Vec<Result<(), RecvError>> {
+        let (sender, receiver) = channel(0);
+        let mut waiting = FuturesUnordered::new();
+        for number in 0..20 {
+            let mut receiver = receiver.clone();
+            waiting.push(async move { (number, receiver.wait_for(|value| *value == 1).await) });
+        }
+        assert!(waiting.next().now_or_never().is_none());
+
+        let _kept_sender = wake(sender);
+        let (order, results): (Vec<_>, _) = futures::executor::block_on(waiting.unzip());
+        assert_eq!(order, Vec::from_iter(0..20));
+        results
+    }
+
     #[test]
     fn receivers_wake_in_fifo_order_on_change_and_on_close() {
-        for closes in [false, true] {
-            let (sender, receiver) = channel(0);
-            let wait = |number| {
-                let mut receiver = receiver.clone();
-                async move { (number, receiver.wait_for(|value| *value == 1).await.is_err()) }
-            };
+        let after_change = assert_fifo_wake_up(|sender| {
+            sender.send_replace(1);
+            Some(sender)
+        });
+        assert!(after_change.iter().all(Result::is_ok));
 
-            let mut waiting: FuturesUnordered<_> = (0..20).map(wait).collect();
-            assert!(waiting.next().now_or_never().is_none());
-
-            if closes {
-                drop(sender);
-            } else {
-                sender.send_replace(1);
-            }
-            let woken: Vec<_> = futures::executor::block_on(waiting.collect());
-            assert_eq!(woken, (0..20).map(|number| (number, closes)).collect::<Vec<_>>());
-        }
+        let after_close = assert_fifo_wake_up(|_dropped_sender| None);
+        assert!(after_close.iter().all(Result::is_err));
     }
 }
