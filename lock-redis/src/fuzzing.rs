@@ -14,17 +14,19 @@ pub fn read_reply(wire: &[u8]) {
     let _acquired = reply::acquired(&value, Ttl::MIN);
     let _released = reply::released(&value);
     let _inspected = reply::inspected(&value);
-    let _beat = reply::heartbeat(&value);
+    let _heartbeat = reply::heartbeat(&value);
     let _pieces = reply::pieces(&value);
     let _revoked = reply::revoked(&value);
     let _downgraded = reply::downgraded(&value);
     topology::learn_slots(&value);
+
+    // This reply has the server's time, and then one entry per lease.
     let leases = match &value {
         redis::Value::Array(parts) => parts.len().saturating_sub(1),
         _ => 1,
     };
-    if let Ok((_now, extended)) = reply::extended(&value, leases) {
-        assert_eq!(extended.len(), leases, "an answer to each lease");
+    if let Ok(extended) = reply::extended(&value, leases) {
+        assert_eq!(extended.results.len(), leases, "an answer to each lease");
     }
 }
 

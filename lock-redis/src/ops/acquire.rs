@@ -1,8 +1,8 @@
-//! A single acquire call. It runs in its caller's future, which holds no mutex while it waits.
+//! Sends one acquire. It runs in its caller's future, which holds no mutex while it waits.
 //!
-//! `try_acquire` and the waiters in `queue` both use [`Core::acquire`], which retries on a new
-//! connection if the old one ends. Each attempt is one call of `acquire_on`, which sends the
-//! request and lets recovery decide whether the caller may rely on the response.
+//! `try_acquire` and the waiters in `queue` both use [`Core::acquire`]. It makes one attempt per
+//! connection, and retries if the connection ends. An attempt is three nested methods of
+//! [`AcquireCall`]: `attempt` tracks the lease id, `perform` involves recovery, and `send` sends.
 
 use std::{pin::pin, sync::Arc};
 
@@ -22,6 +22,7 @@ use crate::{
 };
 
 impl Core {
+    /// Tries once to acquire a lease, without joining the queue.
     pub(crate) async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         let args = Arc::new(AcquireArgs::new(request, &self.keyspace));
         let no_ticket = None;
@@ -31,8 +32,13 @@ impl Core {
         match response.reply {
             AcquireReply::Granted { token, ttl, .. } => {
                 let grant = Grant { token, ttl, since: response.sent };
-                reject_expired(request, &grant, Timestamp::ORIGIN, &self.runtime)
-                    .inspect_err(|_| self.sent_ids.give_up(&args))?;
+                // A single attempt counts as a wait whose deadline has passed.
+                let deadline = Timestamp::ORIGIN;
+                if let Err(error) = reject_expired(request, &grant, deadline, &self.runtime) {
+                    // Treat the response as lost, so that the release ends the minimum hold too.
+                    self.sent_ids.give_up(&args);
+                    return Err(error);
+                }
                 self.sent_ids.remember_delivery(request);
                 Ok(TryAcquire::Granted(grant))
             }
@@ -44,8 +50,8 @@ impl Core {
         }
     }
 
-    /// One call of `acquire.lua`. Without a ticket it tries once. With a ticket it joins the queue,
-    /// or renews its queue entry.
+    /// Calls `acquire.lua`. If the key is held, a request with a `ticket` joins the key's queue or
+    /// renews its entry there.
     pub(crate) async fn acquire(
         &self,
         args: &Arc<AcquireArgs>,
@@ -62,70 +68,88 @@ impl Core {
         }
 
         self.process.record_request();
-        let attempt = |link: Link| async move {
-            let in_flight = self.sent_ids.sending(args);
-            let result =
-                self.acquire_on(&link, args, ticket, priority, retry_policy.deadline()).await;
-            self.rejection_log
-                .record_response(request.key(), result.as_ref().map(|response| &response.reply));
-
-            // Unless the effect is unknown, this attempt can't reach the server later.
-            if !result.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
-                in_flight.on_response();
-            }
-            result
-        };
+        let deadline = retry_policy.deadline();
+        let call = AcquireCall { core: self, args, ticket, priority, deadline };
+        let attempt = |link| call.attempt(link);
         let response = self.nodes.call(request.key(), args.record(), retry_policy, attempt).await?;
 
         // An earlier attempt may have been granted, which the server can't confirm during a
         // quarantine.
-        if response.retried && is_closed(&response.value.reply) {
+        if response.retried && is_quarantined(&response.value.reply) {
             let message = "the server restarted or was flushed before the answer came";
             return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
         }
         Ok(response)
     }
+}
 
-    /// Sends the request once on this connection, and lets recovery validate the response.
-    async fn acquire_on(
-        &self,
-        link: &Link,
-        args: &Arc<AcquireArgs>,
-        ticket: Option<&Ticket>,
-        priority: Priority,
-        deadline: Option<Timestamp>,
-    ) -> Result<AcquireResponse> {
-        let send = |epoch: Arc<Epoch>| async move {
-            let now = self.runtime.now();
+/// The parameters that all attempts of one acquire share.
+struct AcquireCall<'a> {
+    core: &'a Core,
+    args: &'a Arc<AcquireArgs>,
+    ticket: Option<&'a Ticket>,
+    priority: Priority,
+    deadline: Option<Timestamp>,
+}
 
-            // This scope lets the request and the response share memory in the future.
-            let response = {
-                let request = pin!(async {
-                    let quarantine = link.quarantine_or_check(&epoch, now);
-                    let args = Arc::clone(args);
-                    let acquiring =
-                        Acquiring { args, ticket: ticket.cloned(), deadline, epoch, quarantine };
-                    link.queue().acquire(acquiring, priority).await
-                });
-                link.run_if_fit(now, request).await?
-            };
+impl AcquireCall<'_> {
+    /// Makes one attempt. If it is cancelled or gets no response, the lease id is remembered,
+    /// because the request may still reach the server.
+    async fn attempt(&self, link: Link) -> Result<AcquireResponse> {
+        let in_flight = self.core.sent_ids.sending(self.args);
+        let result = self.perform(&link).await;
 
-            if let AcquireReply::Granted { now, token, .. } = response.reply {
-                self.rejection_log.check_token(token, now);
-            }
-            let outcome = outcome(&response, &args.request, link);
-            Ok((response, outcome))
-        };
+        let reply = result.as_ref().map(|response| &response.reply);
+        self.core.rejection_log.record_response(self.args.request.key(), reply);
+
+        let may_still_arrive = reply.is_err_and(|error| error.effect() == Effect::Unknown);
+        if !may_still_arrive {
+            in_flight.settle();
+        }
+        result
+    }
+
+    /// Sends the request once recovery admits it, and lets recovery validate the response.
+    async fn perform(&self, link: &Link) -> Result<AcquireResponse> {
+        let send = |epoch| self.send(link, epoch);
         let (mut response, verdict) = link.perform(Intent::Acquire, send).await?;
 
-        // The end of the quarantine in the response may be outdated.
-        if let Verdict::Closed(left, awaited) = verdict
+        // Recovery knows more about the quarantine than the response, which may be outdated.
+        if let Verdict::Closed(remaining, awaited_processes) = verdict
             && let AcquireReply::Held { held, .. } = &mut response.reply
         {
-            held.retry_after = Some(left);
-            held.holders = awaited;
+            held.retry_after = Some(remaining);
+            held.holders = awaited_processes;
         }
         Ok(response)
+    }
+
+    /// Puts the request into the connection's send queue, and waits for the response.
+    async fn send(&self, link: &Link, epoch: Arc<Epoch>) -> Result<(AcquireResponse, Outcome)> {
+        let now = self.core.runtime.now();
+
+        // This scope lets the request and the response share memory in the future.
+        let response = {
+            let request = pin!(async {
+                let quarantine = link.quarantine_or_check(&epoch, now);
+                let acquiring = Acquiring {
+                    args: Arc::clone(self.args),
+                    ticket: self.ticket.cloned(),
+                    deadline: self.deadline,
+                    epoch,
+                    quarantine,
+                };
+                link.queue().acquire(acquiring, self.priority).await
+            });
+            // Fails if the server's settings let it evict leases.
+            link.run_if_fit(now, request).await?
+        };
+
+        if let AcquireReply::Granted { now: server_time, token, .. } = response.reply {
+            self.core.rejection_log.warn_if_token_is_ahead(token, server_time);
+        }
+        let outcome = outcome(&response, &self.args.request, link);
+        Ok((response, outcome))
     }
 }
 
@@ -139,12 +163,12 @@ fn outcome(response: &AcquireResponse, request: &AcquireRequest, link: &Link) ->
         AcquireReply::Waiting { .. } => {
             Outcome::Queued { sent, ttl: request.ttl(), is_slow: link.commands().is_slow() }
         }
-        AcquireReply::Held { .. } if is_closed(&response.reply) => Outcome::Closed,
+        AcquireReply::Held { .. } if is_quarantined(&response.reply) => Outcome::Closed,
         AcquireReply::Held { .. } => Outcome::Other,
     }
 }
 
 /// Whether the quarantine has rejected an acquire.
-fn is_closed(reply: &AcquireReply) -> bool {
+fn is_quarantined(reply: &AcquireReply) -> bool {
     matches!(reply, AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine)
 }

@@ -1,62 +1,93 @@
 //! Turns an exclusive lease into a shared one, or gives back some of a lease's permits.
 
+use std::sync::Arc;
+
 use leasehold::{Downgrade, Effect, LeaseId, LockKey, Result};
 
 use super::core::Core;
 use crate::{
-    node::RetryPolicy,
+    connection::Epoch,
+    node::{Link, RetryPolicy},
     recovery::{Intent, Outcome, Verdict},
     reply,
     scripts::Op,
 };
 
+/// What a lease keeps in a downgrade.
+#[derive(Clone, Copy)]
+pub(crate) enum DowngradeTo {
+    /// An exclusive lease becomes a read lock.
+    Shared,
+    /// A shared lease keeps this many permits.
+    Permits(u32),
+}
+
 impl Core {
-    /// Reduces a shared lease to this number of permits. Without a number, turns an exclusive lease
-    /// into a shared one.
     pub(crate) async fn downgrade(
         &self,
         key: &LockKey,
         id: LeaseId,
-        permits: Option<u32>,
+        target: DowngradeTo,
     ) -> Result<Downgrade> {
-        let hex = &id.expose_hex();
-        let record = &[self.keyspace.record(key)];
-        let kept = &permits.map(|permits| permits.to_string()).unwrap_or_default();
+        let (kept_permits, intent) = match target {
+            DowngradeTo::Shared => (None, Intent::Downgrade(id)),
+            DowngradeTo::Permits(permits) => (Some(permits), Intent::Change),
+        };
+        let records = [self.keyspace.record(key)];
+        let call = DowngradeCall { core: self, records, id, kept_permits, intent };
 
-        // Narrow the lease in the table first, because others may get the freed permits as soon as
-        // the call is sent.
-        let undo = self.process.narrow(id, permits);
-        let intent = if permits.is_none() { Intent::Downgrade(id) } else { Intent::Change };
+        // Reduce the lease in recovery's table first. Others may get the freed permits as soon as
+        // the call is sent, so a reclaim must no longer restore them.
+        let undo_reduction = self.process.narrow(id, kept_permits);
 
-        let downgrading =
-            self.nodes.call(key, &record[0], RetryPolicy::UntilTimeout, |link| async move {
-                let link = &link;
-                link.perform(intent, |epoch| async move {
-                    let quarantine = epoch.quarantine_arg();
-                    let sent = self.runtime.now();
-                    let args = [hex, epoch.id(), &quarantine, kept, &self.process.channel];
-                    let args = args.map(str::as_bytes);
-                    let value = link.queue().script(Op::Downgrade, record, &args).await?;
-
-                    let (now, downgraded) = reply::downgraded(&value)?;
-                    link.compare_clocks(sent, now);
-                    let downgraded = downgraded?;
-                    let is_missing = downgraded == Downgrade::Lost;
-                    Ok((downgraded, Outcome::Downgraded { id, is_missing }))
-                })
-                .await
-            });
-
-        match downgrading.await.map(|response| response.value) {
-            Ok((_, Verdict::Lost(_))) => Ok(Downgrade::Lost),
-            Ok((downgraded, _)) => Ok(downgraded),
-            // Even if this call did nothing, this process may have stored the lease with its new
-            // permits, after a restart of the server.
+        let attempt = |link| call.attempt(link);
+        match self.nodes.call(key, &call.records[0], RetryPolicy::UntilTimeout, attempt).await {
+            Ok(response) => Ok(response.value),
+            // Even if this call did nothing, the server may have restarted, and this process may
+            // have reclaimed the reduced lease.
             Err(error) if error.is_retryable() => Err(error.with_effect(Effect::Unknown)),
             Err(error) => {
-                undo();
+                undo_reduction();
                 Err(error)
             }
         }
+    }
+}
+
+/// The parameters that all attempts of one downgrade share.
+struct DowngradeCall<'a> {
+    core: &'a Core,
+    records: [String; 1],
+    id: LeaseId,
+    kept_permits: Option<u32>,
+    intent: Intent,
+}
+
+impl DowngradeCall<'_> {
+    /// Sends the downgrade once recovery admits it, and lets recovery validate the response.
+    async fn attempt(&self, link: Link) -> Result<Downgrade> {
+        let send = |epoch| self.send(&link, epoch);
+        let (downgrade, verdict) = link.perform(self.intent, send).await?;
+        // The server may have the lease, and yet have lacked it for a while.
+        Ok(if matches!(verdict, Verdict::Lost(_)) { Downgrade::Lost } else { downgrade })
+    }
+
+    /// Calls `downgrade.lua`.
+    async fn send(&self, link: &Link, epoch: Arc<Epoch>) -> Result<(Downgrade, Outcome)> {
+        let id_hex = self.id.expose_hex();
+        // The script takes an empty argument for `DowngradeTo::Shared`.
+        let permits = self.kept_permits.map(|permits| permits.to_string()).unwrap_or_default();
+        let quarantine = epoch.quarantine_arg();
+        let args = [&id_hex, epoch.id(), &quarantine, &permits, &self.core.process.channel];
+        let args = args.map(str::as_bytes);
+
+        let sent = self.core.runtime.now();
+        let value = link.queue().script(Op::Downgrade, &self.records, &args).await?;
+        let reply = reply::downgraded(&value)?;
+        link.compare_clocks(sent, reply.now);
+
+        let downgrade = reply.result?;
+        let is_missing = downgrade == Downgrade::Lost;
+        Ok((downgrade, Outcome::Downgraded { id: self.id, is_missing }))
     }
 }

@@ -1,4 +1,7 @@
-//! Extends leases that use the same connection, in one script.
+//! Extends leases that use the same connection, in one script call.
+//!
+//! [`Core::extend`] is for a single lease, and `batch` calls [`Core::extend_all`] for each of its
+//! chunks.
 
 use leasehold::{Extension, LeaseId, LockKey, Result, Timestamp, Ttl, backend::ExtendRequest};
 
@@ -7,7 +10,7 @@ use crate::{
     error::RetryCause,
     node::{Link, RetryPolicy},
     recovery::{Intent, Outcome, SHORT_QUARANTINE, Verdict},
-    reply,
+    reply::{self, BatchReply},
     scripts::Op,
 };
 
@@ -19,8 +22,9 @@ impl Core {
         extended.into_iter().next().unwrap_or(Ok(Extension::Lost))
     }
 
-    /// Extends these leases, and returns the results in their order. If a new epoch extends no
-    /// lease yet, this waits and tries again.
+    /// Extends these leases, and returns a result for each, in their order.
+    ///
+    /// No lease is extended at the very start of a new epoch. This then waits, and tries again.
     pub(crate) async fn extend_all(
         &self,
         leases: &[ExtendRequest],
@@ -39,20 +43,21 @@ impl Core {
         };
 
         loop {
-            let extending =
-                self.nodes.call(&first.key, &records[0], retry_policy, |link| async move {
-                    self.extend_on(&link, leases, records).await
-                });
-            match extending.await {
-                Err(error)
-                    if RetryCause::TooEarly.is_cause_of(&error)
-                        && self.wait_to_extend(&records[0], until).await => {}
-                extended => return extended.map(|response| response.value),
+            let attempt = |link| self.extend_on(link, leases, records);
+            let error = match self.nodes.call(&first.key, &records[0], retry_policy, attempt).await
+            {
+                Ok(response) => return Ok(response.value),
+                Err(error) => error,
+            };
+
+            let is_too_early = RetryCause::TooEarly.is_cause_of(&error);
+            if !is_too_early || !self.wait_to_extend(&records[0], until).await {
+                return Err(error);
             }
         }
     }
 
-    /// Waits until the server of this record extends leases. False if that is not before `until`.
+    /// Waits until the server of this record extends leases. Returns whether it does so by `until`.
     async fn wait_to_extend(&self, record: &str, until: Timestamp) -> bool {
         let registration =
             self.nodes.owner_of(record).and_then(|node| node.registration().cloned());
@@ -60,35 +65,47 @@ impl Core {
         registration.wait_to_extend(until).await
     }
 
-    /// One call of `extend.lua`.
+    /// Sends the extensions once recovery admits them, and lets recovery validate the response.
     async fn extend_on(
+        &self,
+        link: Link,
+        leases: &[ExtendRequest],
+        records: &[String],
+    ) -> Result<Vec<Result<Extension>>> {
+        let send = |_epoch| self.send_extend(&link, leases, records);
+        let (mut results, verdict) = link.perform(Intent::Extend, send).await?;
+
+        // The server has these leases, but lacked them for a while.
+        if let Verdict::Lost(lost_ids) = verdict {
+            for (result, lease) in results.iter_mut().zip(leases) {
+                if lost_ids.contains(&lease.id) {
+                    *result = Ok(Extension::Lost);
+                }
+            }
+        }
+        Ok(results)
+    }
+
+    /// Calls `extend.lua`. Returns the result for each lease, and what they mean for recovery.
+    async fn send_extend(
         &self,
         link: &Link,
         leases: &[ExtendRequest],
         records: &[String],
-    ) -> Result<Vec<Result<Extension>>> {
-        let extending = link.perform(Intent::Extend, |_epoch| async move {
-            let args = leases
-                .iter()
-                .flat_map(|lease| [lease.id.expose_hex(), lease.ttl.as_micros().to_string()]);
-            let args: Vec<_> = args.collect();
-            let args: Vec<_> = args.iter().map(String::as_bytes).collect();
+    ) -> Result<(Vec<Result<Extension>>, Outcome)> {
+        let ids_and_ttls: Vec<_> = leases
+            .iter()
+            .flat_map(|lease| [lease.id.expose_hex(), lease.ttl.as_micros().to_string()])
+            .collect();
+        let args: Vec<_> = ids_and_ttls.iter().map(String::as_bytes).collect();
 
-            let sent = self.runtime.now();
-            let value = link.queue().script(Op::Extend, records, &args).await?;
-            let (now, results) = reply::extended(&value, records.len())?;
-            link.compare_clocks(sent, now);
+        let sent = self.runtime.now();
+        let value = link.queue().script(Op::Extend, records, &args).await?;
+        let BatchReply { now, results } = reply::extended(&value, records.len())?;
+        link.compare_clocks(sent, now);
 
-            let outcome = outcome(leases, &results, sent);
-            Ok((results, outcome))
-        });
-
-        let (mut results, verdict) = extending.await?;
-        if let Verdict::Lost(lost) = verdict {
-            let each = results.iter_mut().zip(leases).filter(|(_, lease)| lost.contains(&lease.id));
-            each.for_each(|(result, _)| *result = Ok(Extension::Lost));
-        }
-        Ok(results)
+        let outcome = outcome(leases, &results, sent);
+        Ok((results, outcome))
     }
 }
 

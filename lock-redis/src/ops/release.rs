@@ -1,8 +1,7 @@
-//! One release. It runs in its caller's future, whose first poll adds it to the connection's queue.
+//! Releases a lease: records the release for recovery, sends it, and interprets the reply.
 //!
-//! It records the release in the lease table, sends it, and interprets the reply. After a retry, a
-//! lease that is already gone may have been ended by the first attempt, and then still counts as
-//! released.
+//! This runs in its caller's future, whose first poll adds the release to the connection's send
+//! queue.
 
 use std::pin::pin;
 
@@ -12,8 +11,8 @@ use leasehold::{__internal::is_unawaited, Effect, LeaseId, LockKey, Release, Res
 use super::core::Core;
 use crate::{
     args::{Record, ReleaseArgs, ReleaseKind},
-    node::{Response, RetryPolicy},
-    recovery::Releasing,
+    node::{Link, Response, RetryPolicy},
+    recovery::{ReleaseContext, Releasing},
     reply::ReleaseReply,
 };
 
@@ -26,63 +25,70 @@ impl Core {
         kind: ReleaseKind,
         retry_policy: RetryPolicy,
     ) -> Result<Release> {
+        // No server has seen this id, so there is nothing to release.
         if self.sent_ids.is_withdrawn(id) {
             return Ok(Release::NotHeld);
         }
 
+        // The release of a dropped guard has no caller that waits for it.
         let retry_policy = if is_unawaited() { RetryPolicy::InBackground } else { retry_policy };
-        // Record the release before it is sent, so that no new epoch reclaims the lease as held.
-        let Releasing { empties_manifest, deletes, is_tracked } =
-            self.process.releasing(id, key, kind);
-        // Another process may track this lease, and must be kept from reclaiming it.
-        let may_be_foreign = !is_tracked && self.process.tracks_leases();
-        let kind = if may_be_foreign && kind == ReleaseKind::Plain {
-            ReleaseKind::Untracked
-        } else {
-            kind
-        };
-        let record = match deletes.filter(|_| kind == ReleaseKind::Plain) {
-            Some(lease) => Record::AsGranted(lease),
-            None => Record::Named(self.keyspace.record(key).into()),
-        };
-        let args = &ReleaseArgs { key: key.clone(), id, kind, record };
 
-        let releasing =
-            pin!(self.nodes.call(key, args.record.name(), retry_policy, |link| async move {
-                let released = link.queue().release(args.clone()).await?;
-                if let Some(left) = released.cut_short {
-                    link.register_as_revoked(id, left).await;
-                }
-                Ok(released)
-            }));
-        let released = if empties_manifest {
-            join(releasing, self.update_manifest(args.record.name())).await.0
+        // Record the release before it is sent, so that no new epoch reclaims the lease as held.
+        let plan = self.process.releasing(id, key, kind);
+        let empties_manifest = plan.empties_manifest;
+        let args = &self.release_args(key, id, kind, plan);
+
+        let attempt = |link: Link| async move {
+            let released = link.queue().release(args.clone()).await?;
+            // This call has ended another process's lease, which that process must not reclaim.
+            if let Some(remaining) = released.cut_short {
+                link.register_as_revoked(id, remaining).await;
+            }
+            Ok(released)
+        };
+        let releasing = pin!(self.nodes.call(key, args.record.name(), retry_policy, attempt));
+        // The process may exit after its last listed lease, so the manifest is updated right away.
+        let result = if empties_manifest {
+            let (result, ()) = join(releasing, self.update_manifest(args.record.name())).await;
+            result
         } else {
             releasing.await
         };
 
-        if matches!(&released, Err(error) if error.effect() == Effect::Unknown) {
+        if matches!(&result, Err(error) if error.effect() == Effect::Unknown) {
             self.sent_ids.add_unacknowledged_release(id);
         }
-        let Response { value, retried } = released?;
-        if matches!(kind, ReleaseKind::Tombstone | ReleaseKind::Abandon) {
+        let Response { value, retried } = result?;
+        if matches!(args.kind, ReleaseKind::Tombstone | ReleaseKind::Abandon) {
             self.sent_ids.released(id);
         }
 
-        // An earlier attempt of this release, which got no response, may have ended the lease.
-        let sent_before =
-            self.sent_ids.take_unacknowledged_release(id) || retried || value.context.was_reclaimed;
-        Ok(match value.reply {
-            _ if value.context.was_missed => Release::NotHeld,
-            ReleaseReply::Released => Release::Released,
-            ReleaseReply::AlreadyReleased if sent_before => Release::Released,
-            ReleaseReply::UnknownId { .. } if sent_before && value.context.is_early => {
-                Release::Released
-            }
-            ReleaseReply::AlreadyReleased | ReleaseReply::UnknownId { .. } | ReleaseReply::Lost => {
-                Release::NotHeld
-            }
-        })
+        let had_unacknowledged_release = self.sent_ids.take_unacknowledged_release(id);
+        let sent_before = had_unacknowledged_release || retried || value.context.was_reclaimed;
+        Ok(interpret(value.reply, value.context, sent_before))
+    }
+
+    /// Builds the arguments of a release from what recovery knows about the lease.
+    fn release_args(
+        &self,
+        key: &LockKey,
+        id: LeaseId,
+        kind: ReleaseKind,
+        plan: Releasing,
+    ) -> ReleaseArgs {
+        // Another process may track this lease, and must be kept from reclaiming it.
+        let may_be_foreign = !plan.is_tracked && self.process.tracks_leases();
+        let kind = match kind {
+            ReleaseKind::Plain if may_be_foreign => ReleaseKind::Untracked,
+            kind => kind,
+        };
+
+        // Only an ordinary release may delete the record. The others leave a tombstone.
+        let record = match plan.deletes {
+            Some(lease) if kind == ReleaseKind::Plain => Record::AsGranted(lease),
+            _ => Record::Named(self.keyspace.record(key).into()),
+        };
+        ReleaseArgs { key: key.clone(), id, kind, record }
     }
 
     /// Publishes this process's manifest on the server that owns `record`.
@@ -93,5 +99,26 @@ impl Core {
                 node.update_manifest().await;
             }
         }))
+    }
+}
+
+/// Decides whether the lease was held until its release.
+///
+/// `sent_before` says that an earlier attempt may have reached the server. If the lease is already
+/// gone, that attempt may have ended it, which still counts as released.
+fn interpret(reply: ReleaseReply, context: ReleaseContext, sent_before: bool) -> Release {
+    // The server lacked the lease for a while, so it counts as lost whatever the reply says.
+    if context.was_missed {
+        return Release::NotHeld;
+    }
+
+    match reply {
+        ReleaseReply::Released => Release::Released,
+        ReleaseReply::AlreadyReleased if sent_before => Release::Released,
+        // The lease is gone before its expiry, which only a release can cause.
+        ReleaseReply::UnknownId { .. } if sent_before && context.is_early => Release::Released,
+        ReleaseReply::AlreadyReleased | ReleaseReply::UnknownId { .. } | ReleaseReply::Lost => {
+            Release::NotHeld
+        }
     }
 }

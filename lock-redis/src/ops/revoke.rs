@@ -1,53 +1,85 @@
 //! Ends leases without their holders' consent, and notifies those holders.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use leasehold::{__internal::QueryResponse as _, FencingToken, LockKey, Result, Revoked};
 
 use super::core::Core;
 use crate::{
-    node::RetryPolicy,
+    connection::Epoch,
+    node::{EpochState, Link, RetryPolicy},
     recovery::{Intent, Outcome},
-    reply,
+    reply::{self, RevokeReply},
     scripts::Op,
 };
 
+/// The remaining quarantine that is assumed if it can't be checked: one that is about to end.
+const ASSUMED_QUARANTINE: Duration = Duration::from_millis(1);
+
 impl Core {
-    /// Revokes the lease with this token, or else all leases of the key.
+    /// Revokes the lease with this token. Without a token, revokes all leases of the key.
     pub(crate) async fn revoke(
         &self,
         key: &LockKey,
         token: Option<FencingToken>,
     ) -> Result<Revoked> {
-        let record = &[self.keyspace.record(key)];
-        let channel = &self.keyspace.revocations();
-        let token = &token.map(|token| token.get().to_string()).unwrap_or_default();
+        let call = RevokeCall { core: self, key, records: [self.keyspace.record(key)], token };
+        let attempt = |link| call.attempt(link);
 
-        // This is never retried. A duplicate would revoke the next holder's lease, or with a token
-        // deny the first call's effect.
-        let call = self.nodes.call(key, &record[0], RetryPolicy::Never, |link| async move {
-            let link = &link;
-            let revoking = link.perform(Intent::Revoke, |epoch| async move {
-                let quarantine = epoch.quarantine_arg();
-                let args = [epoch.id(), &quarantine, channel, token].map(str::as_bytes);
-                let value = link.queue().script(Op::Revoke, record, &args).await?;
-                let (value, epoch_state) = link.split_query(&value)?;
-                let (ids, left) = reply::revoked(value)?;
+        // A duplicate of this call could revoke the next holder's lease. With a token, it would
+        // find nothing, and report that nothing was revoked. So there is no retry.
+        Ok(self.nodes.call(key, &call.records[0], RetryPolicy::Never, attempt).await?.value)
+    }
+}
 
-                // Notifies the holders in this process. Others receive a message from the server.
-                ids.iter().for_each(|id| self.process.revoked(*id, Some(key)));
-                Ok(((Revoked { leases: ids.len() }, epoch_state), Outcome::Revoked(ids, left)))
-            });
-            let ((revoked, epoch_state), _) = revoking.await?;
-            if revoked.leases == 0 {
-                return link.check_response(revoked, epoch_state).await;
-            }
+/// The parameters of one revocation.
+struct RevokeCall<'a> {
+    core: &'a Core,
+    key: &'a LockKey,
+    records: [String; 1],
+    token: Option<FencingToken>,
+}
 
-            // Leases were revoked, so an error of this check must not be returned: it would report
-            // no effect, and could cause a retry. It counts as a quarantine that is about to end.
-            let quarantine = link.quarantine(epoch_state).await;
-            revoked.given(quarantine.unwrap_or(Duration::from_millis(1)))
-        });
-        Ok(call.await?.value)
+/// What the script has revoked, and whether the server was in quarantine at the time.
+struct RevokeResponse {
+    revoked: Revoked,
+    epoch_state: EpochState,
+}
+
+impl RevokeCall<'_> {
+    /// Revokes on this connection. During a quarantine the result is an error, because the key may
+    /// have more leases that the server has not got back yet.
+    async fn attempt(&self, link: Link) -> Result<Revoked> {
+        let send = |epoch| self.send(&link, epoch);
+        let (response, _verdict) = link.perform(Intent::Revoke, send).await?;
+        let RevokeResponse { revoked, epoch_state } = response;
+        if revoked.leases == 0 {
+            return link.check_response(revoked, epoch_state).await;
+        }
+
+        // Leases were revoked, so an error of this check must not be returned: it would report no
+        // effect, and could cause a retry.
+        let remaining_quarantine = link.quarantine(epoch_state).await.unwrap_or(ASSUMED_QUARANTINE);
+        revoked.given(remaining_quarantine)
+    }
+
+    /// Calls `revoke.lua`.
+    async fn send(&self, link: &Link, epoch: Arc<Epoch>) -> Result<(RevokeResponse, Outcome)> {
+        let channel = self.core.keyspace.revocations();
+        // The script takes an empty token for all leases.
+        let token = self.token.map(|token| token.get().to_string()).unwrap_or_default();
+        let quarantine = epoch.quarantine_arg();
+        let args = [epoch.id(), &quarantine, &channel, &token].map(str::as_bytes);
+
+        let value = link.queue().script(Op::Revoke, &self.records, &args).await?;
+        let (value, epoch_state) = link.split_query(&value)?;
+        let RevokeReply { ids, remaining } = reply::revoked(value)?;
+
+        // Notify the holders in this process. Others receive a message from the server.
+        for id in &ids {
+            self.core.process.revoked(*id, Some(self.key));
+        }
+        let response = RevokeResponse { revoked: Revoked { leases: ids.len() }, epoch_state };
+        Ok((response, Outcome::Revoked(ids, remaining)))
     }
 }

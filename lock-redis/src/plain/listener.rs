@@ -1,5 +1,5 @@
-//! Receives notifications of freed keys, if the server publishes keyspace events. Without them,
-//! waiters only poll.
+//! Wakes the waiters of `PlainRedis` when their key is freed, if the server publishes keyspace
+//! events. Without those, waiters only poll.
 //!
 //! Each waiter holds an [`Interest`] in the channel of its key. One task subscribes to exactly the
 //! channels that have waiters, and wakes a waiter when its key is deleted or expires.
@@ -15,7 +15,7 @@ use futures::{
     FutureExt as _,
     future::{Either, select},
 };
-use leasehold::{ErrorKind, LockKey, Result, Runtime, observe};
+use leasehold::{Error, ErrorKind, LockKey, Result, Runtime, observe};
 use redis::Msg;
 use tokio::sync::Notify;
 
@@ -42,6 +42,7 @@ struct KeyWaiters {
 /// One subscription to keyspace notifications for all waiters. The first waiter starts it.
 #[derive(Clone)]
 pub(super) struct KeyspaceListener {
+    /// The listening task watches this map. It is notified only when a channel is added or removed.
     waiters: Arc<watch::Sender<WaitersByChannel>>,
     database: i64,
 }
@@ -68,20 +69,30 @@ impl KeyspaceListener {
             let entry = by_channel.entry(channel.clone()).or_default();
             entry.count += 1;
             freed = Arc::clone(&entry.freed);
+            // Only the first waiter adds a channel.
             entry.count == 1
         });
 
+        self.ensure_listening(redis);
+        Interest { waiters, channel, freed }
+    }
+
+    /// Starts the listening task, unless it is running. It may have ended with its executor.
+    fn ensure_listening(&self, redis: &RedisBackend) {
+        // A running task has a receiver too.
         let receiver = self.waiters.subscribe();
-        // The listening task has the only other receiver. If there is none, the task was not
-        // started yet, or has ended with its executor.
-        if self.waiters.receiver_count() == 1
-            && let Some(connected) = redis.startup.connected()
-            && let Core { nodes, runtime, .. } = &*connected.core
-            && let Some(server) = nodes.all().first().filter(|_| runtime.can_spawn())
+        let is_running = self.waiters.receiver_count() > 1;
+        if is_running {
+            return;
+        }
+
+        let Some(connected) = redis.startup.connected() else { return };
+        let Core { nodes, runtime, .. } = &*connected.core;
+        if let Some(server) = nodes.all().first()
+            && runtime.can_spawn()
         {
             runtime.spawn(Box::pin(listen(receiver, server.connector().clone(), runtime.clone())));
         }
-        Interest { waiters, channel, freed }
     }
 }
 
@@ -98,11 +109,11 @@ impl Drop for Interest {
         self.waiters.send_if_modified(|by_channel| {
             let Some(entry) = by_channel.get_mut(&self.channel) else { return false };
             entry.count -= 1;
-            let last = entry.count == 0;
-            if last {
+            let was_last_waiter = entry.count == 0;
+            if was_last_waiter {
                 by_channel.remove(&self.channel);
             }
-            last
+            was_last_waiter
         });
     }
 }
@@ -115,11 +126,13 @@ async fn listen(
 ) {
     let mut is_reconnect = false;
     loop {
-        if waiters.wait_for(|by_channel| !by_channel.is_empty()).await.is_err() {
+        let first_waiter = waiters.wait_for(|by_channel| !by_channel.is_empty()).await;
+        if first_waiter.is_err() {
+            // The backend was dropped.
             return;
         }
 
-        let channels = waiters.borrow_and_update().keys().cloned().collect();
+        let channels = wanted_channels(&mut waiters);
         let listening = listen_once(&mut waiters, &connector, channels, is_reconnect);
         let delay = match listening.boxed().await {
             Err(error) if error.kind() == ErrorKind::Denied => {
@@ -143,41 +156,57 @@ async fn listen_once(
     mut subscribed: BTreeSet<String>,
     is_reconnect: bool,
 ) -> Result<()> {
-    let first: Vec<_> = subscribed.iter().cloned().collect();
-    let subscribing = connector.listen(&first, is_reconnect.then_some(&|_| {})).boxed();
+    let initial: Vec<_> = subscribed.iter().cloned().collect();
+    // Passing a handler for timeouts lets a reconnect keep waiting for a slow handshake.
+    let ignore_timeout = |_: &Error| {};
+    let subscribing = connector.listen(&initial, is_reconnect.then_some(&ignore_timeout)).boxed();
     let backend_dropped = until_closed(waiters.clone()).boxed();
     let Either::Left((listening, _)) = select(subscribing, backend_dropped).await else {
         return Ok(());
     };
-    let (connection, mut messages, _moved) = listening?;
+    let (connection, mut messages, _server_moved) = listening?;
 
     // Events before the subscription were missed, so the waiters retry now.
-    notify_waiters(waiters, &first);
+    notify_waiters(waiters, &initial);
 
     loop {
-        let message = match select(pin!(messages.recv()), pin!(waiters.changed())).await {
-            Either::Left((Some(message), _)) => Some(message),
-            Either::Right((Ok(()), _)) => None,
+        let event = match select(pin!(messages.recv()), pin!(waiters.changed())).await {
+            Either::Left((Some(message), _)) => Event::Message(message),
+            Either::Right((Ok(()), _)) => Event::ChannelsChanged,
+            // The connection has ended, or the backend was dropped.
             Either::Left((None, _)) | Either::Right((Err(_), _)) => return Ok(()),
         };
-        if let Some(message) = message {
-            notify_waiters(waiters, freed_channel(&message).as_slice());
-            continue;
-        }
 
-        // A key has got its first waiter, or lost its last.
-        let wanted: BTreeSet<_> = waiters.borrow_and_update().keys().cloned().collect();
-        let added: Vec<_> = wanted.difference(&subscribed).cloned().collect();
-        let removed: Vec<_> = subscribed.difference(&wanted).cloned().collect();
-        if !added.is_empty() {
-            connection.commands.subscribe(&added).await.map_err(error::connecting)?;
-            notify_waiters(waiters, &added);
+        match event {
+            Event::Message(message) => notify_waiters(waiters, freed_channel(&message).as_slice()),
+            Event::ChannelsChanged => {
+                let wanted = wanted_channels(waiters);
+                let added: Vec<_> = wanted.difference(&subscribed).cloned().collect();
+                let removed: Vec<_> = subscribed.difference(&wanted).cloned().collect();
+                if !added.is_empty() {
+                    connection.commands.subscribe(&added).await.map_err(error::connecting)?;
+                    notify_waiters(waiters, &added);
+                }
+                if !removed.is_empty() {
+                    connection.commands.unsubscribe(&removed).await.map_err(error::connecting)?;
+                }
+                subscribed = wanted;
+            }
         }
-        if !removed.is_empty() {
-            connection.commands.unsubscribe(&removed).await.map_err(error::connecting)?;
-        }
-        subscribed = wanted;
     }
+}
+
+/// What the listening task reacts to.
+enum Event {
+    /// The server has published a keyspace event.
+    Message(Msg),
+    /// A key has got its first waiter, or lost its last.
+    ChannelsChanged,
+}
+
+/// The channels that have waiters now. This marks the map as seen.
+fn wanted_channels(waiters: &mut watch::Receiver<WaitersByChannel>) -> BTreeSet<String> {
+    waiters.borrow_and_update().keys().cloned().collect()
 }
 
 async fn until_closed(mut waiters: watch::Receiver<WaitersByChannel>) {
@@ -190,6 +219,7 @@ fn freed_channel(message: &Msg) -> Option<String> {
     frees.then(|| message.get_channel_name().to_owned())
 }
 
+/// Wakes one waiter on each of these channels.
 fn notify_waiters(waiters: &watch::Receiver<WaitersByChannel>, channels: &[String]) {
     let by_channel = waiters.borrow();
     channels

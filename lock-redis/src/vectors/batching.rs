@@ -1,16 +1,39 @@
-//! A property test: operations in one group get the same responses as when sent one by one.
+//! A property test: operations that are batched into one call of `group.lua` get the same responses
+//! as when they are sent one by one.
+//!
+//! Two servers run the same random batches, one in each way. After each batch, their responses,
+//! messages and key states must match. All times are in µs.
+
+use std::{cell::RefCell, time::Duration};
 
 use futures::future::join_all;
-use leasehold::Ttl;
-use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
+use leasehold::{
+    FencingToken, KeyState, LeaseId, LockBackend as _, LockKey, Ttl, backend::AcquireRequest,
+};
+use proptest::{
+    collection::vec,
+    prelude::*,
+    test_runner::{TestCaseResult, TestRunner},
+};
 
-use super::*;
+use super::scripted::{Scripted, ticket};
+use crate::{args::ReleaseKind, config::ScriptPath, reply::AcquireReply};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
+/// Operations that happen at the same moment.
+#[derive(Clone, Debug)]
+struct Batch {
+    /// The time since the previous batch.
+    delay: u64,
+    steps: Vec<Step>,
+}
+
 #[derive(Clone, Debug)]
 struct Step {
+    /// An index into [`KEYS`].
     key: usize,
+    /// Selects one of a few lease ids, so that steps often refer to the same lease.
     id: u8,
     action: Action,
 }
@@ -18,141 +41,136 @@ struct Step {
 #[derive(Clone, Debug)]
 enum Action {
     Release,
-    Acquire { ttl: u64, hold: u64, waits: bool },
+    Acquire { ttl: u64, min_hold: u64, waits: bool },
 }
 
-/// The operations of one moment, and how many µs it comes after the last one.
-type Instant = (u64, Vec<Step>);
-
-fn instant() -> impl Strategy<Value = Instant> {
+fn batch() -> impl Strategy<Value = Batch> {
     let ttl = prop_oneof![3 => Just(30_000_000), 1 => 1_000..2_000_000u64];
-    let hold = prop_oneof![8 => Just(0), 1 => 1..1_000u64];
-    let acquire = (ttl, hold, any::<bool>());
-    let action = prop_oneof![
-        1 => Just(Action::Release),
-        1 => acquire.prop_map(|(ttl, hold, waits)| Action::Acquire { ttl, hold, waits }),
-    ];
+    let min_hold = prop_oneof![8 => Just(0), 1 => 1..1_000u64];
+    let acquire = (ttl, min_hold, any::<bool>())
+        .prop_map(|(ttl, min_hold, waits)| Action::Acquire { ttl, min_hold, waits });
+    let action = prop_oneof![Just(Action::Release), acquire];
     let step =
         (0..KEYS.len(), 0..12u8, action).prop_map(|(key, id, action)| Step { key, id, action });
-    (prop_oneof![Just(0), 1..3_000_000u64], vec(step, 1..8))
+    let delay = prop_oneof![Just(0), 1..3_000_000u64];
+    (delay, vec(step, 1..8)).prop_map(|(delay, steps)| Batch { delay, steps })
 }
 
 impl Step {
-    fn request(&self) -> AcquireRequest {
-        let id = LeaseId::from_hex(&format!("{:016x}{:016x}", self.id + 1, 0)).unwrap();
-        let (ttl, hold) = match self.action {
-            Action::Release => (1_000, 0),
-            Action::Acquire { ttl, hold, .. } => (ttl, hold),
-        };
-        let ttl = Ttl::new(Duration::from_micros(ttl)).unwrap();
-        AcquireRequest::new(LockKey::new(KEYS[self.key]).unwrap(), id, ttl)
-            .with_min_hold(Duration::from_micros(hold))
-            .unwrap()
-    }
-
-    fn ticket(&self) -> Option<Ticket> {
-        matches!(self.action, Action::Acquire { waits: true, .. })
-            .then(|| ticket(Duration::from_secs(5)))
-    }
-
-    /// Its response. A token is compared with the state of its key.
+    /// Performs the step, and describes its response. A token is left out, and compared later with
+    /// the state of its key.
     async fn run(&self, machine: &Scripted) -> String {
-        let core = machine.backend.core();
-        let request = self.request();
-        if matches!(self.action, Action::Release) {
-            let released = core.release(
-                request.key(),
-                request.id(),
-                ReleaseKind::Plain,
-                RetryPolicy::UntilTimeout,
-            );
-            return format!("{:?}", released.await);
-        }
-        match machine.call(&request, self.ticket().as_ref()).await {
+        let key = LockKey::new(KEYS[self.key]).unwrap();
+        let id = LeaseId::from_hex(&format!("{:016x}{:016x}", self.id + 1, 0)).unwrap();
+        let Action::Acquire { ttl, min_hold, waits } = self.action else {
+            return format!("{:?}", machine.release(&key, id, ReleaseKind::Plain).await);
+        };
+
+        let ttl = Ttl::new(Duration::from_micros(ttl)).unwrap();
+        let request = AcquireRequest::new(key, id, ttl);
+        let request = request.with_min_hold(Duration::from_micros(min_hold)).unwrap();
+        let ticket = waits.then(|| ticket(Duration::from_secs(5)));
+        match machine.send_acquire(&request, ticket.as_ref()).await {
             Ok(AcquireReply::Granted { now, ttl, .. }) => format!("granted at {now} for {ttl:?}"),
             other => format!("{other:?}"),
         }
     }
 }
 
-/// The responses to all operations, which are one script: the sender runs on the caller's thread.
-async fn batched(machine: &Scripted, all: &[Step]) -> Vec<String> {
+/// Runs the steps concurrently, and asserts that they take one script call. They do because the
+/// sending task shares this thread, and so runs only when all of them are queued.
+async fn run_batched(machine: &Scripted, steps: &[Step]) -> Vec<String> {
     let server = &machine.server;
     let scripts = || server.calls("eval") + server.calls("evalsha") - server.refusals("NOSCRIPT");
     let before = scripts();
-    let responses = join_all(all.iter().map(|step| step.run(machine))).await;
+    let responses = join_all(steps.iter().map(|step| step.run(machine))).await;
     assert_eq!(scripts(), before + 1);
     responses
 }
 
-/// The responses if each operation has a script of its own.
-async fn sequential(machine: &Scripted, all: &[Step]) -> Vec<String> {
+/// Runs the steps with one script call each.
+async fn run_sequentially(machine: &Scripted, steps: &[Step]) -> Vec<String> {
     let mut responses = Vec::new();
-    for step in all {
+    for step in steps {
         responses.push(step.run(machine).await);
     }
     responses
 }
 
-/// To whom each message goes, and of what kind it is.
-fn messages(machine: &mut Scripted) -> Vec<Vec<String>> {
-    let start = |text: String| text.split(' ').take(2).map(str::to_owned).collect();
-    machine.messages().into_iter().map(start).collect()
+/// The first two words of each new message: its kind, and the id of its waiter.
+fn message_heads(machine: &mut Scripted) -> Vec<Vec<String>> {
+    let head = |text: String| text.split(' ').take(2).map(str::to_owned).collect();
+    machine.messages().into_iter().map(head).collect()
 }
 
-/// The states of the keys, and apart from them their tokens.
-async fn states(machine: &Scripted) -> (Vec<KeyState>, Vec<u64>) {
-    let mut states = Vec::new();
-    let mut tokens = Vec::new();
+/// The states of all keys. Their tokens are kept apart, because those may differ slightly.
+#[derive(Default)]
+struct Snapshot {
+    states_without_tokens: Vec<KeyState>,
+    tokens: Vec<u64>,
+}
+
+async fn snapshot(machine: &Scripted) -> Snapshot {
+    let mut snapshot = Snapshot::default();
     for key in KEYS {
         let mut state = machine.backend.inspect(&LockKey::new(key).unwrap()).await.unwrap();
         for lease in &mut state.leases {
-            tokens.push(std::mem::replace(&mut lease.token, FencingToken::new(1).unwrap()).get());
+            snapshot.tokens.push(lease.token.get());
+            lease.token = FencingToken::new(1).unwrap();
         }
-        states.push(state);
+        snapshot.states_without_tokens.push(state);
     }
-    (states, tokens)
+    snapshot
+}
+
+/// Runs the batches on both servers, and compares the results.
+async fn compare(
+    batched: &mut Scripted,
+    single: &mut Scripted,
+    batches: Vec<Batch>,
+) -> TestCaseResult {
+    batched.reset();
+    single.reset();
+
+    for Batch { delay, mut steps } in batches {
+        // `group.lua` runs the releases of a batch first.
+        steps.sort_by_key(|step| matches!(step.action, Action::Acquire { .. }));
+        batched.set_clock(batched.now() + delay);
+        single.set_clock(single.now() + delay);
+
+        let responses = run_batched(batched, &steps).await;
+        let expected_responses = run_sequentially(single, &steps).await;
+        prop_assert_eq!(responses, expected_responses, "{:?}", steps);
+        prop_assert_eq!(message_heads(batched), message_heads(single));
+
+        let actual = snapshot(batched).await;
+        let expected = snapshot(single).await;
+        prop_assert_eq!(
+            actual.states_without_tokens,
+            expected.states_without_tokens,
+            "{:?}",
+            steps
+        );
+        // A batch raises the lower bound for new tokens to the current time, which stands still
+        // here. So a key's first token can be one above that time.
+        for (token, expected_token) in actual.tokens.into_iter().zip(expected.tokens) {
+            prop_assert!(token.abs_diff(expected_token) <= 1);
+        }
+    }
+    Ok(())
 }
 
 #[test]
 fn batched_operations_match_sequential_execution() {
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let machines = executor.block_on(async {
-        [Scripted::start(ScriptPath::Batched).await, Scripted::start(ScriptPath::General).await]
+    // All cases share the servers, and proptest takes only an `Fn`.
+    let batched = RefCell::new(executor.block_on(Scripted::start(ScriptPath::Batched)));
+    let single = RefCell::new(executor.block_on(Scripted::start(ScriptPath::General)));
+
+    let config =
+        ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() };
+    let result = TestRunner::new(config).run(&vec(batch(), 1..12), |batches| {
+        executor.block_on(compare(&mut batched.borrow_mut(), &mut single.borrow_mut(), batches))
     });
-    let machines = std::sync::Mutex::new(machines);
-    let mut runner = TestRunner::new(ProptestConfig {
-        cases: 150,
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    });
-    let ran = runner.run(&vec(instant(), 1..12), |instants| {
-        let mut machines = machines.lock().unwrap();
-        let [group, single] = &mut *machines;
-        for machine in [&mut *group, &mut *single] {
-            machine.server.command(&["FLUSHDB"]);
-            machine.now = 0;
-        }
-        for (after, mut all) in instants {
-            all.sort_by_key(|step| !matches!(step.action, Action::Release));
-            for machine in [&mut *group, &mut *single] {
-                machine.now += after;
-                machine.set_clock();
-            }
-            let (batched, sequential) = executor
-                .block_on(async { (batched(group, &all).await, sequential(single, &all).await) });
-            prop_assert_eq!(batched, sequential, "{:?}", all);
-            prop_assert_eq!(messages(group), messages(single));
-            let states = executor.block_on(async { (states(group).await, states(single).await) });
-            let ((batched, tokens), (sequential, other_tokens)) = states;
-            prop_assert_eq!(batched, sequential, "{:?}", all);
-            // A group raises the floor to the time, which stands still here. So a key's first token
-            // can be one above that time.
-            prop_assert!(
-                tokens.iter().zip(other_tokens).all(|(one, other)| one.abs_diff(other) <= 1)
-            );
-        }
-        Ok(())
-    });
-    ran.unwrap();
+    result.unwrap();
 }

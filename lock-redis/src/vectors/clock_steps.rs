@@ -1,43 +1,51 @@
-//! Tests for what the outcome vectors do not cover: the server's clock steps back.
+//! Tests the scripts when the server's clock steps back, which the outcome vectors do not cover.
 
-use leasehold::{Mode, Ttl, backend::AcquireRequest};
+use std::time::Duration;
 
-use super::*;
+use leasehold::{
+    Extension, LockBackend as _, LockKey, Mode, Release, Ttl, backend::AcquireRequest,
+};
 
-const HOUR: u64 = 3_600_000_000;
+use super::scripted::Scripted;
+use crate::{args::ReleaseKind, config::ScriptPath, reply::AcquireReply};
 
+/// In µs, the unit of the scripts' clock.
+const SECOND: u64 = 1_000_000;
+const HOUR: u64 = 3_600 * SECOND;
+
+/// A request for the key `k`, with a new id and a TTL of 10 s.
 fn request(machine: &Scripted, mode: Mode) -> AcquireRequest {
     let id = machine.backend.runtime().lease_id();
     let ttl = Ttl::new(Duration::from_secs(10)).unwrap();
     AcquireRequest::new(LockKey::new("k").unwrap(), id, ttl).with_mode(mode, 1).unwrap()
 }
 
-async fn granted(machine: &Scripted, request: &AcquireRequest) -> bool {
-    matches!(machine.call(request, None).await.unwrap(), AcquireReply::Granted { .. })
+async fn assert_granted(machine: &Scripted, request: &AcquireRequest) {
+    let reply = machine.try_acquire(request).await.unwrap();
+    assert!(matches!(reply, AcquireReply::Granted { .. }), "{reply:?}");
+}
+
+async fn extend(machine: &Scripted, request: &AcquireRequest) -> Extension {
+    machine.backend.extend(request.key(), request.id(), request.ttl()).await.unwrap()
 }
 
 #[tokio::test]
 async fn release_frees_the_key_after_a_backward_clock_step() {
     let mut machine = Scripted::start(ScriptPath::Batched).await;
     for mode in [Mode::Exclusive, Mode::READ] {
-        machine.now += HOUR;
-        machine.set_clock();
-        let late = request(&machine, mode);
-        // This id is given up, so that the record has more in it than the fast path can read.
-        let other = request(&machine, mode);
-        machine
-            .backend
-            .core()
-            .release(other.key(), other.id(), ReleaseKind::Abandon, RetryPolicy::UntilTimeout)
-            .await
-            .unwrap();
-        assert!(granted(&machine, &late).await);
-        machine.now -= HOUR;
-        machine.set_clock();
-        let released = machine.backend.release(late.key(), late.id()).await.unwrap();
-        assert_eq!(released, Release::Released);
+        machine.set_clock(HOUR);
+        let holder = request(&machine, mode);
+        // Abandoning an id leaves a tombstone, so that the key can't take the fast path.
+        let abandoned = request(&machine, mode);
+        machine.release(abandoned.key(), abandoned.id(), ReleaseKind::Abandon).await.unwrap();
+        assert_granted(&machine, &holder).await;
+
+        machine.set_clock(0);
+        let released = machine.backend.release(holder.key(), holder.id()).await.unwrap();
+        assert_eq!(released, Release::Released, "{mode:?}");
+
         let next = request(&machine, Mode::Exclusive);
-        assert!(granted(&machine, &next).await, "{mode:?} stays");
+        assert_granted(&machine, &next).await;
         machine.backend.release(next.key(), next.id()).await.unwrap();
     }
 }
@@ -47,19 +55,14 @@ async fn backward_clock_step_does_not_revive_a_replaced_writer() {
     let mut machine = Scripted::start(ScriptPath::Batched).await;
     let writer = request(&machine, Mode::Exclusive);
     let reader = request(&machine, Mode::READ);
-    assert!(granted(&machine, &writer).await);
-    machine.now += 11_000_000;
-    machine.set_clock();
-    assert!(granted(&machine, &reader).await);
-    machine.now -= 2_000_000;
-    machine.set_clock();
-    let extend = |request: &AcquireRequest| {
-        let key = request.key().clone();
-        let id = request.id();
-        let ttl = request.ttl();
-        let backend = machine.backend.clone();
-        async move { backend.extend(&key, id, ttl).await.unwrap() }
-    };
-    assert_eq!(extend(&writer).await, Extension::Lost);
-    assert_eq!(extend(&reader).await, Extension::Extended);
+    assert_granted(&machine, &writer).await;
+
+    // The writer's lease has expired.
+    machine.set_clock(11 * SECOND);
+    assert_granted(&machine, &reader).await;
+
+    // By this clock, the writer's lease would be live again.
+    machine.set_clock(9 * SECOND);
+    assert_eq!(extend(&machine, &writer).await, Extension::Lost);
+    assert_eq!(extend(&machine, &reader).await, Extension::Extended);
 }

@@ -1,5 +1,7 @@
-//! Logs rejections that need an operator, once per cause rather than per lock. If a cause affected
-//! all locks, its end is logged too.
+//! Logs the errors of acquires that need an operator, such as a server that is out of memory.
+//!
+//! Each cause is logged once, rather than once per lock. If a cause affected all locks, its end is
+//! logged too. `ops/acquire.rs` reports every response here.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -16,8 +18,7 @@ use crate::{error::is_loading, reply::AcquireReply};
 /// almost out of memory alternates between grants and rejections.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
-/// How long after its last occurrence a rejection is not logged again. Rejections of single locks
-/// have no other end, since a grant may be for another lock.
+/// A cause is forgotten this long after it last occurred, and is then logged again if it returns.
 const LOG_SUPPRESSION_TIME: Duration = Duration::from_hours(1);
 
 /// How far a token may be ahead of the server's clock before that is logged.
@@ -27,18 +28,40 @@ const MAX_TOKEN_LEAD: Duration = Duration::from_secs(600);
 pub(crate) struct RejectionLog {
     server: String,
     runtime: Runtime,
-    /// Whether one of the `known` rejections concerns all locks, so that a grant may end it.
+    /// Whether one of the `known` rejections affects all locks. If not, a grant skips the mutex.
     any_affects_all: AtomicBool,
     /// Whether tokens far ahead of the clock were logged.
-    tokens_ahead: AtomicBool,
+    has_warned_of_tokens: AtomicBool,
     /// The rejections that were logged and are not over.
     known: Mutex<Vec<Rejection>>,
 }
 
+/// One cause of rejections.
 struct Rejection {
     kind: ErrorKind,
+    /// The server's error code, such as `OOM`.
     code: Option<String>,
-    last: Timestamp,
+    last_seen: Timestamp,
+}
+
+impl Rejection {
+    fn is_cause_of(&self, error: &Error) -> bool {
+        self.kind == error.kind() && self.code.as_deref() == error.code()
+    }
+}
+
+/// Whether errors of this kind concern the whole server, rather than one key or request.
+fn affects_all_locks(kind: ErrorKind) -> bool {
+    kind == ErrorKind::Unavailable
+}
+
+fn needs_an_operator(error: &Error) -> bool {
+    match error.kind() {
+        ErrorKind::IdReused => false,
+        // An unreachable or loading server is logged on reconnecting.
+        ErrorKind::Unavailable => error.is_rejection() && !is_loading(error),
+        _ => true,
+    }
 }
 
 impl RejectionLog {
@@ -47,16 +70,16 @@ impl RejectionLog {
             server,
             runtime,
             any_affects_all: AtomicBool::new(false),
-            tokens_ahead: AtomicBool::new(false),
+            has_warned_of_tokens: AtomicBool::new(false),
             known: Mutex::default(),
         }
     }
 
-    /// Logs once that a token is far ahead of the server's time `now`. The token floor spreads that
-    /// lead to all keys, and fenced stores reject such tokens.
-    pub(crate) fn check_token(&self, token: FencingToken, now: u64) {
-        let by = Duration::from_micros(token.get().saturating_sub(now));
-        if by > MAX_TOKEN_LEAD && !self.tokens_ahead.swap(true, Ordering::Relaxed) {
+    /// Logs once that a token is far ahead of `server_time`. Tokens are times in µs, and never
+    /// decrease. So such a lead lasts and spreads to other keys, and fenced stores may reject them.
+    pub(crate) fn warn_if_token_is_ahead(&self, token: FencingToken, server_time: u64) {
+        let by = Duration::from_micros(token.get().saturating_sub(server_time));
+        if by > MAX_TOKEN_LEAD && !self.has_warned_of_tokens.swap(true, Ordering::Relaxed) {
             observe::warn!(
                 server = self.server,
                 ?by,
@@ -74,28 +97,23 @@ impl RejectionLog {
         }
     }
 
-    /// Records a rejection, and logs it if it is new. Contention does not count as a rejection.
+    /// Records an error, and logs it if it needs an operator and its cause is new.
     pub(crate) fn record_rejection(&self, key: &LockKey, error: &Error) {
-        let kind = error.kind();
-        let code = error.code();
-        // A server that is loading is logged on reconnecting.
-        let is_transient = !error.is_rejection() || is_loading(error);
-        let affects_all = kind == ErrorKind::Unavailable;
-        if kind == ErrorKind::IdReused || (affects_all && is_transient) {
+        if !needs_an_operator(error) {
             return;
         }
 
-        let last = self.runtime.now();
+        let now = self.runtime.now();
         let mut known = self.known.lock();
-        known.retain(|rejection| last.since(rejection.last) < LOG_SUPPRESSION_TIME);
-        let same = |known: &&mut Rejection| known.kind == kind && known.code.as_deref() == code;
-        if let Some(known) = known.iter_mut().find(same) {
-            known.last = last;
+        known.retain(|rejection| now.since(rejection.last_seen) < LOG_SUPPRESSION_TIME);
+        if let Some(rejection) = known.iter_mut().find(|rejection| rejection.is_cause_of(error)) {
+            rejection.last_seen = now;
             return;
         }
 
-        known.push(Rejection { kind, code: code.map(str::to_owned), last });
-        self.any_affects_all.fetch_or(affects_all, Ordering::Relaxed);
+        let kind = error.kind();
+        known.push(Rejection { kind, code: error.code().map(str::to_owned), last_seen: now });
+        self.any_affects_all.fetch_or(affects_all_locks(kind), Ordering::Relaxed);
         observe::warn!(server = self.server, %key, %error, "locks are refused");
     }
 
@@ -108,21 +126,14 @@ impl RejectionLog {
 
         let now = self.runtime.now();
         let mut known = self.known.lock();
-        let mut any_affects_all = false;
-        known.retain(|rejection| {
-            let affects_all = rejection.kind == ErrorKind::Unavailable;
-            let is_resolved = affects_all && now.since(rejection.last) >= QUIET_PERIOD;
-            if is_resolved {
-                observe::info!(
-                    server = self.server,
-                    code = rejection.code,
-                    "locks are granted again"
-                );
-            }
-            any_affects_all |= affects_all && !is_resolved;
-            !is_resolved
-        });
+        let is_resolved = |rejection: &mut Rejection| {
+            affects_all_locks(rejection.kind) && now.since(rejection.last_seen) >= QUIET_PERIOD
+        };
+        for rejection in known.extract_if(.., is_resolved) {
+            observe::info!(server = self.server, code = rejection.code, "locks are granted again");
+        }
 
+        let any_affects_all = known.iter().any(|rejection| affects_all_locks(rejection.kind));
         self.any_affects_all.store(any_affects_all, Ordering::Relaxed);
     }
 }

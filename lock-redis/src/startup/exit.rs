@@ -1,0 +1,50 @@
+//! Signs the process off when its backend is dropped or the process exits. That removes it from the
+//! servers' registries, so that a restarted server does not wait for it.
+
+use std::sync::Arc;
+
+use leasehold::__internal::ExitHook;
+
+use super::Startup;
+use crate::{ops, timing::HEARTBEAT_INTERVAL};
+
+/// Signs off when the last clone of a backend is dropped, as at the end of `main`.
+impl Drop for Startup {
+    fn drop(&mut self) {
+        if let Some(queue) = self.connected()
+            && let Some(signing_off) = ops::sign_off_once(&queue.core)
+        {
+            self.config.runtime.spawn_before_exit(signing_off);
+        }
+    }
+}
+
+/// Signs off when the process exits, since a backend in a `static` is never dropped.
+impl ExitHook for Startup {
+    /// The exit waits until `in_progress` is dropped.
+    fn before_exit(&self, in_progress: Box<dyn Send>) {
+        let runtime = self.config.runtime.clone();
+        let Some(queue) = self.connected() else { return };
+        // After a fork, another thread may have held the mutex of the recovery state.
+        if runtime.ready().is_err() {
+            return;
+        }
+
+        // The sign-off resets this, and undoing it needs the old value.
+        let longest_ttl = self.process.longest_ttl();
+        let Some(signing_off) = ops::sign_off_once(&queue.core) else { return };
+
+        let process = Arc::downgrade(&self.process);
+        self.config.runtime.spawn(Box::pin(async move {
+            signing_off.await;
+            drop(in_progress);
+
+            // If the process is still running, it may yet take a lock on a replaced primary. So it
+            // must register again.
+            runtime.sleep(HEARTBEAT_INTERVAL).await;
+            if let Some(process) = process.upgrade() {
+                process.undo_sign_off(longest_ttl);
+            }
+        }));
+    }
+}

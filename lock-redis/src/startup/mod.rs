@@ -1,0 +1,156 @@
+//! The first connection of a backend.
+//!
+//! An attempt connects to the servers, waits for a short quarantine to end, and subscribes.
+//! `RedisBackend::connect` makes one attempt, and returns its error. For `connect_lazy`, `lazy`
+//! retries in the background. `exit` signs the process off at a drop or an exit.
+
+mod exit;
+mod lazy;
+
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use leasehold::{
+    __internal::{Mutex, Opaque, add_exit_hook},
+    Error, Result,
+    backend::RevocationListener,
+};
+
+use crate::{
+    config::RedisConfig,
+    connection::Dialer,
+    error::never_accepted,
+    ops::{Core, RejectionLog, SentIds},
+    queue::Queue,
+    recovery::{Process, SHORT_QUARANTINE},
+    topology::Nodes,
+    watch,
+};
+
+/// `connect()` waits for a quarantine that ends within this time, such as one after a flush, or
+/// after a restart from which a process stays absent.
+const MAX_QUARANTINE_WAIT: Duration = Duration::from_secs(5);
+
+/// Which quarantines a connection attempt waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum QuarantineWait {
+    /// Only the shortest kind, which awaits no other process.
+    Shortest,
+    /// Any that ends within [`MAX_QUARANTINE_WAIT`].
+    UpToMax,
+}
+
+/// The state that all clones of a backend share. It exists before the backend is connected.
+pub(crate) struct Startup {
+    pub(crate) config: RedisConfig,
+    /// This process's recovery state.
+    pub(crate) process: Arc<Process>,
+    connected: OnceLock<Arc<Queue>>,
+    /// The error of the last background attempt, which may be that it is taking too long. The
+    /// sender is dropped while no task is connecting.
+    failure: Mutex<watch::Receiver<Option<Error>>>,
+}
+
+impl Startup {
+    /// Checks the settings. Nothing is sent yet.
+    pub(crate) fn new(config: RedisConfig) -> Result<Arc<Self>> {
+        config.validate()?;
+        config.warn_of_raised_margin();
+
+        let (_, no_task_yet) = watch::channel(None);
+        let startup = Arc::new(Self {
+            process: Arc::new(Process::new(&config)?),
+            config,
+            connected: OnceLock::new(),
+            failure: Mutex::new(no_task_yet),
+        });
+        add_exit_hook(&startup.config.runtime, Arc::<Self>::downgrade(&startup));
+        Ok(startup)
+    }
+
+    /// The backend's queue of waiters, which also holds its [`Core`], once it is connected.
+    pub(crate) fn connected(&self) -> Option<&Arc<Queue>> {
+        self.connected.get()
+    }
+
+    /// One attempt to connect, with all checks of the server.
+    pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Arc<Queue>>> {
+        let wait = if self.config.outlasts_quarantine {
+            QuarantineWait::UpToMax
+        } else {
+            QuarantineWait::Shortest
+        };
+        Box::pin(async move { self.connect_with(&self.dialer()?, wait).await })
+    }
+
+    fn dialer(&self) -> Result<Arc<Dialer>> {
+        Dialer::new(&self.config, Arc::<Process>::downgrade(&self.process))
+    }
+
+    fn connect_with<'a>(
+        &'a self,
+        dialer: &'a Arc<Dialer>,
+        wait: QuarantineWait,
+    ) -> BoxFuture<'a, Result<Arc<Queue>>> {
+        Box::pin(async move {
+            let nodes = Nodes::connect(&self.config, dialer, &self.process).await;
+            let core = self.new_core(nodes.map_err(never_accepted)?)?;
+
+            let uses_recovery = self.config.quarantine().is_some();
+            if uses_recovery {
+                wait_for_quarantines(&core, wait).await;
+            }
+
+            let queue = self.connected.get_or_init(|| Queue::new(core));
+            let has_revocation_listener = self.process.is_watched();
+            if has_revocation_listener {
+                queue.listen_for_revocations();
+            } else if uses_recovery && !self.config.only_queries {
+                // Recovery needs every process to learn of new holders, even before its first lock.
+                queue.listen_as_witness();
+            }
+            Ok(Arc::clone(queue))
+        })
+    }
+
+    fn new_core(&self, nodes: Nodes) -> Result<Arc<Core>> {
+        let config = &self.config;
+        let max_transit = config.max_transit();
+        Ok(Arc::new(Core {
+            nodes: Opaque::new(nodes),
+            rejection_log: RejectionLog::new(config.server.addresses()?, config.runtime.clone()),
+            process: Arc::clone(&self.process),
+            keyspace: config.keyspace()?,
+            sent_ids: SentIds::new(config.runtime.clone(), max_transit),
+            max_ttl: config.longest_ttl(),
+            ticket_ttl: config.ticket_ttl,
+            response_timeout: config.response_timeout.get(),
+            max_transit,
+            runtime: config.runtime.clone(),
+        }))
+    }
+
+    /// Notifies `listener` of revocations, starting once the backend is connected.
+    pub(crate) fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
+        self.process.watch(listener);
+        if let Some(queue) = self.connected() {
+            queue.listen_for_revocations();
+        }
+    }
+}
+
+/// Waits until the servers grant locks, if that is soon. A server that has just restarted is in
+/// quarantine, usually for two seconds, and would reject the first lock.
+async fn wait_for_quarantines(core: &Core, wait: QuarantineWait) {
+    let connected_at = core.runtime.now();
+    let nodes = core.nodes.reached().await;
+    for registration in nodes.iter().filter_map(|node| node.registration()) {
+        registration.wait_for_short_quarantine(connected_at + SHORT_QUARANTINE).await;
+        if wait == QuarantineWait::UpToMax {
+            registration.outlast_quarantine(connected_at + MAX_QUARANTINE_WAIT).await;
+        }
+    }
+}
