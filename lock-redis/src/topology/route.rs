@@ -1,8 +1,8 @@
 //! The retry loop that follows an operation's key from server to server.
 //!
 //! It has two levels. On one server, [`RetryState`] decides whether to try the next connection.
-//! When that gives up, a Cluster may have moved the key: `InCluster::follow` then picks the server
-//! again, and the retries start over.
+//! When that gives up, a Cluster may have moved the key: `ClusterRoute::reroute` then picks the
+//! server again, and the retries start over.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -23,25 +23,32 @@ const RETRY_BACKOFF: Backoff =
 /// The server that an operation is sent to.
 enum Route<'a> {
     One(&'a Node),
-    Cluster(Box<InCluster<'a>>),
+    Cluster(Box<ClusterRoute<'a>>),
 }
 
-struct InCluster<'a> {
+/// An operation's way through the servers of a Cluster.
+struct ClusterRoute<'a> {
     cluster: &'a Arc<Cluster>,
     slot: usize,
-    node: Arc<Node>,
-    /// How often the map had been read when that server was chosen.
-    reads: u64,
-    /// The number of redirects so far, and the deadline for following more.
-    moves: u32,
-    until: Option<Timestamp>,
+    owner: SlotOwner,
+    /// How often the server has been chosen again.
+    reroutes: u32,
+    /// When rerouting ends. `None` until the first failure.
+    deadline: Option<Timestamp>,
     /// Whether an attempt on an earlier server may have taken effect.
-    retried: bool,
+    may_have_run: bool,
+}
+
+/// The server that has a slot, according to the slot map.
+struct SlotOwner {
+    node: Arc<Node>,
+    /// How often the map had been read by then, which shows later whether it has been read since.
+    map_reads: u64,
 }
 
 impl Nodes {
-    /// Calls `send` with the key's connection, until the operation gets a response or times out.
-    /// `record` is the Redis key that determines the slot.
+    /// Calls `send` with the key's connection (its [`Link`]), until the operation gets a response
+    /// or times out. `record` is the Redis key that determines the slot.
     ///
     /// This is monomorphized for each operation, so all decisions are in separate, non-generic
     /// functions.
@@ -60,36 +67,35 @@ impl Nodes {
             loop {
                 let node = route.node();
                 let lane = node.lane_of(key);
-                // `Ok` means another attempt on this server.
-                let retry = 'sent: {
+
+                // One attempt. A response is returned to the caller from within this block.
+                let final_error = 'attempt: {
                     let link = match node.try_link(lane) {
                         Some(link) => link,
                         None => match retries.link(node, lane).await {
                             Ok(link) => link,
-                            Err(error) => break 'sent Err(error),
+                            Err(error) => break 'attempt Some(error),
                         },
                     };
 
-                    let error =
-                        match select(pin!(send(link.clone())), pin!(retries.give_up(node, &link)))
-                            .await
-                        {
+                    let error = {
+                        let response = pin!(send(link.clone()));
+                        let timeout = pin!(retries.give_up(node, &link));
+                        match select(response, timeout).await {
                             Either::Left((Ok(value), _)) => {
-                                return Ok(Response {
-                                    value,
-                                    retried: retries.retried || route.retried(),
-                                });
+                                let retried = retries.retried || route.may_have_run_elsewhere();
+                                return Ok(Response { value, retried });
                             }
                             Either::Left((Err(error), _)) | Either::Right((error, _)) => error,
-                        };
-                    retries.failed(node, error)
+                        }
+                    };
+                    retries.failed(node, error).err()
                 };
 
-                // An error here ends the retries on this server. In a Cluster, another one may own
-                // the key.
-                if let Err(error) = retry {
-                    let Route::Cluster(in_cluster) = &mut route else { return Err(error) };
-                    in_cluster.follow(error, retry_policy).await?;
+                // The retries on this server have ended. In a Cluster, another one may own the key.
+                if let Some(error) = final_error {
+                    let Route::Cluster(cluster_route) = &mut route else { return Err(error) };
+                    cluster_route.reroute(error, retry_policy).await?;
                     retries = RetryState::begin(route.node(), retry_policy);
                 }
             }
@@ -105,72 +111,78 @@ impl<'a> Route<'a> {
         };
 
         let slot = slot(record);
-        let (reads, node) = locate(cluster, slot)?;
-        Ok(Self::Cluster(Box::new(InCluster {
+        let owner = SlotOwner::look_up(cluster, slot)?;
+        Ok(Self::Cluster(Box::new(ClusterRoute {
             cluster,
             slot,
-            node,
-            reads,
-            moves: 0,
-            until: None,
-            retried: false,
+            owner,
+            reroutes: 0,
+            deadline: None,
+            may_have_run: false,
         })))
     }
 
     fn node(&self) -> &Node {
         match self {
             Self::One(node) => node,
-            Self::Cluster(route) => &route.node,
+            Self::Cluster(route) => &route.owner.node,
         }
     }
 
-    fn retried(&self) -> bool {
-        matches!(self, Self::Cluster(route) if route.retried)
+    fn may_have_run_elsewhere(&self) -> bool {
+        matches!(self, Self::Cluster(route) if route.may_have_run)
     }
 }
 
-impl InCluster<'_> {
+impl ClusterRoute<'_> {
     /// Chooses the server again after this error, or returns the error if that can't help.
-    fn follow(&mut self, error: Error, retry_policy: RetryPolicy) -> BoxFuture<'_, Result<()>> {
+    fn reroute(&mut self, error: Error, retry_policy: RetryPolicy) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let cluster = self.cluster;
             let runtime = self.cluster.runtime();
-            let maybe_done = error.effect() != Effect::None;
             let now = runtime.now();
-            let until = *self.until.get_or_insert(now + cluster.config.response_timeout.get());
-            let is_late = now >= until || (maybe_done && retry_policy == RetryPolicy::Never);
-            if is_late || !may_have_another_server(&error) {
-                return Err(unknown_effect_if(error, self.retried));
+            let response_timeout = self.cluster.config.response_timeout.get();
+            let deadline = *self.deadline.get_or_insert(now + response_timeout);
+
+            let attempt_may_have_run = error.effect() != Effect::None;
+            let must_not_repeat = attempt_may_have_run && retry_policy == RetryPolicy::Never;
+            if now >= deadline || must_not_repeat || !may_have_another_server(&error) {
+                return Err(unknown_effect_if(error, self.may_have_run));
             }
 
             // `MOVED` means that another server has the slot. Otherwise the slot is being migrated,
             // and parts of the key are on both servers, or no server has the slot yet.
             let has_moved = error.code() == Some("MOVED");
             if has_moved {
-                let cluster = Arc::clone(cluster);
-                let node = Arc::clone(&self.node);
-                let reads = self.reads;
-                // Reading the map takes a mutex, which a caller that is blocked must not keep.
-                runtime
-                    .run(async move { cluster.follow(node.connector().address(), reads).await })
-                    .await;
+                // Reading the map holds an async mutex. It runs on the backend's runtime, so that
+                // a caller whose thread is blocked does not keep that mutex locked.
+                runtime.run(self.read_map_from_owner()).await;
             }
-            if !has_moved || self.moves > 0 {
-                runtime.sleep(RETRY_BACKOFF.delay(self.moves, runtime.entropy())).await;
+            let is_first_redirect = has_moved && self.reroutes == 0;
+            if !is_first_redirect {
+                runtime.sleep(RETRY_BACKOFF.delay(self.reroutes, runtime.entropy())).await;
             }
 
-            self.moves = self.moves.saturating_add(1);
-            self.retried |= maybe_done;
-            let located = locate(cluster, self.slot);
-            (self.reads, self.node) =
-                located.map_err(|error| unknown_effect_if(error, self.retried))?;
+            self.reroutes = self.reroutes.saturating_add(1);
+            self.may_have_run |= attempt_may_have_run;
+            self.owner = SlotOwner::look_up(self.cluster, self.slot)
+                .map_err(|error| unknown_effect_if(error, self.may_have_run))?;
             Ok(())
         })
     }
+
+    /// Reads the slot map from the server that has replied with `MOVED`.
+    fn read_map_from_owner(&self) -> impl Future<Output = ()> + Send + use<> {
+        let cluster = Arc::clone(self.cluster);
+        let node = Arc::clone(&self.owner.node);
+        let map_reads = self.owner.map_reads;
+        async move { cluster.follow_redirect(node.connector().address(), map_reads).await }
+    }
 }
 
-/// How often the map has been read, and the server that has this slot.
-fn locate(cluster: &Cluster, slot: usize) -> Result<(u64, Arc<Node>)> {
-    let reads = cluster.state.lock().reads;
-    Ok((reads, cluster.owner_of(slot).ok_or_else(|| cluster.unserved(slot))?))
+impl SlotOwner {
+    fn look_up(cluster: &Cluster, slot: usize) -> Result<Self> {
+        let map_reads = cluster.state.lock().map_reads;
+        let node = cluster.owner_of(slot).ok_or_else(|| cluster.unserved_error(slot))?;
+        Ok(Self { node, map_reads })
+    }
 }

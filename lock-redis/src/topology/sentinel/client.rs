@@ -18,14 +18,14 @@ use crate::{
     error::unavailable,
 };
 
-/// A connection, or the attempt to make it.
+/// An attempt to connect, which all queries can await. Once finished, it keeps its result.
 type Connecting = Shared<BoxFuture<'static, Result<Socket>>>;
 
 pub(super) struct SentinelClient {
     dialer: Arc<Dialer>,
-    at: ConnectionAddr,
+    address: ConnectionAddr,
     /// The Sentinels' name for the primary.
-    name: String,
+    primary_name: String,
     address_map: AddressMap,
     connection: Mutex<Option<Connecting>>,
 }
@@ -33,14 +33,14 @@ pub(super) struct SentinelClient {
 impl SentinelClient {
     pub(super) fn new(
         dialer: &Arc<Dialer>,
-        at: ConnectionAddr,
-        name: &str,
+        address: ConnectionAddr,
+        primary_name: &str,
         address_map: &AddressMap,
     ) -> Arc<Self> {
         let dialer = Arc::clone(dialer);
-        let name = name.to_owned();
+        let primary_name = primary_name.to_owned();
         let address_map = address_map.clone();
-        Arc::new(Self { dialer, at, name, address_map, connection: Mutex::default() })
+        Arc::new(Self { dialer, address, primary_name, address_map, connection: Mutex::default() })
     }
 
     /// Queries the Sentinel in a separate task, so that a slow query is not cancelled when the
@@ -48,41 +48,43 @@ impl SentinelClient {
     pub(super) fn query(
         self: &Arc<Self>,
     ) -> impl Future<Output = Result<SentinelResponse>> + use<> {
-        let (sender, response) = oneshot::channel();
-        let client = Arc::clone(self);
-        self.dialer.runtime.spawn(Box::pin(async move {
-            let is_reused = client
-                .connection
-                .lock()
-                .as_ref()
-                .is_some_and(|connecting| connecting.peek().is_some());
-            let mut response = client.query_once().await;
-            // The connection may have ended long ago.
-            if is_reused && response.is_err() && !sender.is_canceled() {
-                response = client.query_once().await;
-            }
-            drop(sender.send(response));
-        }));
-        response
-            .map(|response| response.unwrap_or_else(|_| Err(unavailable("its executor has ended"))))
+        let (sender, receiver) = oneshot::channel();
+        self.dialer.runtime.spawn(Box::pin(Arc::clone(self).query_and_deliver(sender)));
+        receiver.map(|received| match received {
+            Ok(result) => result,
+            Err(oneshot::Canceled) => Err(unavailable("its executor has ended")),
+        })
     }
 
-    /// Makes the next query use a new connection.
+    async fn query_and_deliver(self: Arc<Self>, sender: oneshot::Sender<Result<SentinelResponse>>) {
+        let is_reused = self.connection.lock().as_ref().is_some_and(has_finished);
+        let mut result = self.query_once().await;
+
+        // A reused connection may have broken long ago, so retry if the caller still waits.
+        if is_reused && result.is_err() && !sender.is_canceled() {
+            result = self.query_once().await;
+        }
+        drop(sender.send(result));
+    }
+
+    /// Makes the next query use a new connection. An attempt that is in progress is kept.
     pub(super) fn disconnect(&self) {
-        self.connection.lock().take_if(|connecting| connecting.peek().is_some());
+        self.connection.lock().take_if(|connecting| has_finished(connecting));
     }
 
     async fn query_once(&self) -> Result<SentinelResponse> {
         let connecting = self.connection.lock().get_or_insert_with(|| self.connect()).clone();
         let response = match connecting.clone().await {
             Ok(socket) => {
-                SentinelResponse::query(&socket.commands, &self.at, &self.name, &self.address_map)
+                let Self { address, primary_name, address_map, .. } = self;
+                SentinelResponse::query(&socket.commands, address, primary_name, address_map)
                     .boxed()
                     .await
             }
             Err(error) => Err(error),
         };
         if response.is_err() {
+            // A concurrent query may have replaced the failed connection already.
             self.connection.lock().take_if(|current| current.ptr_eq(&connecting));
         }
         response
@@ -90,8 +92,12 @@ impl SentinelClient {
 
     fn connect(&self) -> Connecting {
         let dialer = Arc::clone(&self.dialer);
-        let at = self.at.clone();
-        let command = master_command(&self.name);
-        async move { dialer.open_sentinel(&at, &command).await }.boxed().shared()
+        let address = self.address.clone();
+        let command = master_command(&self.primary_name);
+        async move { dialer.open_sentinel(&address, &command).await }.boxed().shared()
     }
+}
+
+fn has_finished(connecting: &Connecting) -> bool {
+    connecting.peek().is_some()
 }
