@@ -1,9 +1,13 @@
 //! Maps error replies to error kinds and remedies. Their texts differ between server versions, but
-//! their codes rarely do.
+//! their codes rarely do. A *code* is the first word of a reply, such as `NOAUTH`.
+//!
+//! [`parse`] tries a [`MissingPermission`] first, then the texts, and then the codes.
 
 use std::borrow::Cow;
 
 use leasehold::{Effect, Error, ErrorKind};
+
+use super::coded;
 
 /// An error reply that is recognized by a part of its text, or by its code.
 struct KnownError {
@@ -14,6 +18,12 @@ struct KnownError {
 
 const fn known(pattern: &'static str, kind: ErrorKind, message: &'static str) -> KnownError {
     KnownError { pattern, kind, message }
+}
+
+impl KnownError {
+    fn to_error(&self, code: &str) -> Error {
+        coded(Error::new(self.kind, Effect::None, self.message), code)
+    }
 }
 
 /// Error replies that share the code `ERR`, and are recognized by their text.
@@ -149,22 +159,24 @@ pub(crate) enum MissingPermission {
 impl MissingPermission {
     /// Finds the missing permission in a server's text.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        // These texts are for a client, for a script on Redis 6.2 and 7.0, and for a script on
-        // newer servers.
-        let denied =
-            ["o permissions to ", "The user executing the script can't ", "ACL failure in script"];
-        if !text.contains("NOPERM") && !denied.iter().any(|phrase| text.contains(phrase)) {
+        const DENIALS: [&str; 4] = [
+            "NOPERM",
+            // Matches both "no permissions" and "No permissions".
+            "o permissions to ",
+            // From a script on Redis 6.2 and 7.0.
+            "The user executing the script can't ",
+            // From a script on newer servers.
+            "ACL failure in script",
+        ];
+        if !DENIALS.iter().any(|phrase| text.contains(phrase)) {
             return None;
         }
 
-        let named = text.split_once("permissions to run the '");
-        let name = named.and_then(|(_, rest)| Some(rest.split_once('\'')?.0.to_owned()));
-        Some(if name.is_none() && text.contains("channel") {
-            Self::Channels
-        } else if name.is_none() && text.contains("key") {
-            Self::Keys
-        } else {
-            Self::Command(name)
+        Some(match denied_command(text) {
+            Some(name) => Self::Command(Some(name.to_owned())),
+            None if text.contains("channel") => Self::Channels,
+            None if text.contains("key") => Self::Keys,
+            None => Self::Command(None),
         })
     }
 
@@ -188,32 +200,43 @@ impl MissingPermission {
     }
 }
 
-/// Parses a known error reply into its code and error.
-pub(super) fn parse(text: &str) -> Option<(&'static str, Error)> {
-    let plain = |kind, message| Error::new(kind, Effect::None, message);
+/// The name in "… no permissions to run the 'NAME' command".
+fn denied_command(text: &str) -> Option<&str> {
+    let (_, rest) = text.split_once("permissions to run the '")?;
+    let (name, _) = rest.split_once('\'')?;
+    Some(name)
+}
+
+/// Converts an error reply into an error with its code, if the reply is a known one.
+pub(super) fn parse(text: &str) -> Option<Error> {
     if let Some(missing) = MissingPermission::parse(text) {
-        return Some(("NOPERM", plain(ErrorKind::Denied, missing.message())));
+        let error = Error::new(ErrorKind::Denied, Effect::None, missing.message());
+        return Some(coded(error, "NOPERM"));
     }
     if let Some(known) = BY_TEXT.iter().find(|known| text.contains(known.pattern)) {
-        return Some(("ERR", plain(known.kind, known.message.into())));
+        return Some(known.to_error("ERR"));
     }
     if text.contains("non local key") {
-        // Earlier commands of the script have taken effect.
+        // A script has touched a key that was migrated. Its earlier commands have taken effect.
         let message = "the Cluster is moving this key: try again";
-        return Some(("TRYAGAIN", Error::new(ErrorKind::Unavailable, Effect::Unknown, message)));
+        let error = Error::new(ErrorKind::Unavailable, Effect::Unknown, message);
+        return Some(coded(error, "TRYAGAIN"));
     }
     if text.contains("while the cluster is down") {
         // A script that declares no keys gets this text in place of the code.
-        return parse("CLUSTERDOWN");
+        return from_code("CLUSTERDOWN");
     }
     if let Some(error) = unknown_command(text) {
-        return Some(("ERR", error));
+        return Some(coded(error, "ERR"));
     }
 
     // The error of a script has the code somewhere within its text.
-    let mut words = text.split_whitespace().map(|word| word.trim_start_matches('-'));
-    let known = words.find_map(|word| BY_CODE.iter().find(|known| known.pattern == word))?;
-    Some((known.pattern, plain(known.kind, known.message.into())))
+    text.split_whitespace().find_map(|word| from_code(word.trim_start_matches('-')))
+}
+
+fn from_code(code: &str) -> Option<Error> {
+    let known = BY_CODE.iter().find(|known| known.pattern == code)?;
+    Some(known.to_error(code))
 }
 
 /// The error for a command that the server does not know. It was renamed or disabled
@@ -221,12 +244,13 @@ pub(super) fn parse(text: &str) -> Option<(&'static str, Error)> {
 /// arguments, which may be secret, so only the command's name is taken from it.
 fn unknown_command(text: &str) -> Option<Error> {
     if text.contains("command called from") {
-        // Earlier commands of the script have taken effect.
+        // A script has called the command. Its earlier commands have taken effect.
         let message = "the server does not know a command that the scripts need: was it renamed?";
         return Some(Error::new(ErrorKind::Unsupported, Effect::Unknown, message));
     }
 
     let (_, rest) = text.split_once("unknown command ")?;
+    // Servers differ in how they quote the name.
     let name = rest.split(['\'', '`', '"', ',']).find(|part| !part.trim().is_empty())?;
     let message = format!(
         "the server does not know the command `{name}`: was it renamed, or is this a proxy or a Sentinel?"
