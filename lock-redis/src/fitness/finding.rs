@@ -1,4 +1,5 @@
-//! The report of a preflight, and its findings.
+//! The public result of the preflight, which checks whether a server is configured safely for
+//! locks: a [`Preflight`] with one [`Finding`] for each problem.
 
 use std::fmt;
 
@@ -113,13 +114,14 @@ impl Preflight {
     /// [`Unsupported`](ErrorKind::Unsupported), with the reason and remedy of the first such
     /// finding.
     pub fn or_refuse(self) -> Result<Self> {
-        let rejection = self.refusals().next().map(|finding| {
-            let Finding { check, reason, remedy, .. } = finding;
-            let message = format!("the server is not fit for locks: {reason} -> {remedy}");
-            let error = Error::new(ErrorKind::Unsupported, Effect::None, message);
-            coded(error, &format!("PREFLIGHT {check}"))
-        });
-        rejection.map_or(Ok(self), Err)
+        let first_refusal = self.refusals().next();
+        let Some(Finding { check, reason, remedy, .. }) = first_refusal else {
+            return Ok(self);
+        };
+
+        let message = format!("the server is not fit for locks: {reason} -> {remedy}");
+        let error = Error::new(ErrorKind::Unsupported, Effect::None, message);
+        Err(coded(error, &format!("PREFLIGHT {check}")))
     }
 }
 

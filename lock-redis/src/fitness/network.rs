@@ -1,8 +1,12 @@
-//! Checks that the network lets a holder reconnect within a quarantine, as the first promise
-//! assumes.
+//! Checks that the network lets a lease holder reconnect in time after its server is replaced.
+//!
+//! The new server pauses new locks for a *quarantine*, which by default can be as short as 2 s. In
+//! that time, a holder must notice its dead connection, reconnect, and reclaim its leases. It
+//! notices with a *knock*: a test connection without a handshake. A *full* quarantine outlasts all
+//! leases, so it does not depend on any of this.
 
 use super::{
-    facts::Facts,
+    facts::{Facts, Knocks},
     finding::{Check, Finding, Severity, finding},
     lost_data::USE_FULL_QUARANTINE,
 };
@@ -24,7 +28,7 @@ pub(super) fn distance(facts: &Facts) -> Option<Finding> {
 
 /// Warns of a proxy behind which a dead connection looks like a stalled server.
 pub(super) fn ignored_knock(facts: &Facts) -> Option<Finding> {
-    facts.ignores_knocks.then(|| {
+    (facts.knocks == Some(Knocks::Ignored)).then(|| {
         finding(
             Check::Network,
             Severity::Warn,
@@ -37,12 +41,12 @@ pub(super) fn ignored_knock(facts: &Facts) -> Option<Finding> {
 /// Warns of a proxy behind which an idle server looks busy, unless a full quarantine makes up for
 /// it.
 pub(super) fn slow_knock(facts: &Facts) -> Option<Finding> {
-    let has_full_quarantine = facts.quarantine > Some(SHORTEST_QUARANTINE);
-    (!has_full_quarantine && facts.knock_reaction > facts.knock_limit).then(|| {
+    let Some(Knocks::Answered { fastest, limit }) = facts.knocks else { return None };
+    (fastest > limit && !facts.has_full_quarantine()).then(|| {
         let reason = format!(
             "the fastest of three knocks took {} ms, and the failure detector allows {} ms: new connections are slow. If the server is replaced, a holder on this host notices that too late, so two processes can hold one key",
-            facts.knock_reaction.as_micros().div_ceil(1_000),
-            facts.knock_limit.as_millis()
+            fastest.as_micros().div_ceil(1_000),
+            limit.as_millis()
         );
         let remedy = format!("speed up the proxy's connection setup, for example by caching DNS, or connect directly, or {USE_FULL_QUARANTINE}");
         finding(Check::Network, Severity::Warn, reason, remedy)

@@ -1,6 +1,8 @@
-//! Collects the facts about a server that the preflight checks.
+//! Collects the facts about a server for the preflight, from `INFO`, `CONFIG GET` and `TIME`.
+//!
+//! The user may lack the permission for some of these commands. Their facts then stay unknown.
 
-use std::time::Duration;
+use std::{str::FromStr, time::Duration};
 
 use leasehold::{Result, Runtime, runtime::wall_clock};
 use redis::Value;
@@ -8,7 +10,7 @@ use redis::Value;
 use crate::{
     connection::Connection,
     error::is_no_response,
-    fitness::{Facts, Offset},
+    fitness::{ClockOffset, Facts},
     reply,
 };
 
@@ -27,52 +29,61 @@ pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<
         round_trip = round_trip.min(runtime.now().since(sent));
     }
 
+    let mut facts = Facts { round_trip, ..Facts::read(&info) };
     let max_lag = setting(connection, "min-replicas-max-lag").await;
-    let facts = Facts::read(&info);
-    let node_timeout =
-        if facts.cluster { setting(connection, "cluster-node-timeout").await } else { None };
-    Ok(Facts {
-        failover_timeout: node_timeout
-            .and_then(|millis| Some(Duration::from_millis(millis.parse().ok()?))),
-        needed_replicas: setting(connection, "min-replicas-to-write")
-            .await
-            .and_then(|count| count.parse().ok()),
-        append_sync: setting(connection, "appendfsync").await,
-        snapshots: setting(connection, "save").await,
-        max_lag: max_lag.and_then(|lag| Some(Duration::from_secs(lag.parse().ok()?))),
-        clock: clock_offset(connection, runtime).await,
-        round_trip,
-        ..facts
-    })
+    facts.min_replicas_max_lag = number(max_lag).map(Duration::from_secs);
+    if facts.is_cluster_node {
+        let node_timeout = setting(connection, "cluster-node-timeout").await;
+        facts.failover_timeout = number(node_timeout).map(Duration::from_millis);
+    }
+    facts.min_replicas_to_write = number(setting(connection, "min-replicas-to-write").await);
+    facts.appendfsync = setting(connection, "appendfsync").await;
+    facts.takes_snapshots = setting(connection, "save").await.map(|schedule| !schedule.is_empty());
+    facts.clock = clock_offset(connection, runtime).await;
+    Ok(facts)
 }
 
 /// The offset of the server's clock from ours, minus what network latency could explain.
-async fn clock_offset(connection: &Connection, runtime: &Runtime) -> Option<Offset> {
+async fn clock_offset(connection: &Connection, runtime: &Runtime) -> Option<ClockOffset> {
     let sent = runtime.now();
-    let before = wall_clock();
-    let Value::Array(parts) = connection.command(&redis::cmd("TIME")).await.ok()? else {
-        return None;
-    };
+    let earliest = wall_clock();
+    let response = connection.command(&redis::cmd("TIME")).await.ok()?;
+    let latest = earliest + runtime.now().since(sent);
 
-    let after = before + runtime.now().since(sent);
-    let [seconds, micros] = [0, 1].map(|at| parts.get(at).and_then(reply::number));
-    let server = Duration::from_secs(seconds?) + Duration::from_micros(micros?);
-    Some(if server > after {
-        Offset::Ahead(server - after)
+    // The server has read its clock between `earliest` and `latest` on ours.
+    let server_time = parse_time(&response)?;
+    Some(if server_time > latest {
+        ClockOffset::Ahead(server_time - latest)
     } else {
-        Offset::Behind(before.saturating_sub(server))
+        ClockOffset::Behind(earliest.saturating_sub(server_time))
     })
 }
 
+/// Parses the response to `TIME` into the time since the Unix epoch.
+fn parse_time(response: &Value) -> Option<Duration> {
+    let Value::Array(parts) = response else { return None };
+    let [seconds, micros, ..] = parts.as_slice() else { return None };
+    Some(
+        Duration::from_secs(reply::number(seconds)?)
+            + Duration::from_micros(reply::number(micros)?),
+    )
+}
+
+/// The value of a server setting, if this user may read it.
 async fn setting(connection: &Connection, name: &str) -> Option<String> {
     let response = connection.command(redis::cmd("CONFIG").arg("GET").arg(name)).await.ok()?;
-    let words: Vec<_> = match &response {
+    let name_and_value: Vec<_> = match &response {
         Value::Array(words) => words.iter().filter_map(reply::text).collect(),
         Value::Map(pairs) => {
-            let flat = pairs.iter().flat_map(|(name, value)| [name, value]);
-            flat.filter_map(reply::text).collect()
+            let words = pairs.iter().flat_map(|(name, value)| [name, value]);
+            words.filter_map(reply::text).collect()
         }
         _ => return None,
     };
-    words.get(1).map(|&value| value.to_owned())
+    let [_name, value, ..] = name_and_value[..] else { return None };
+    Some(value.to_owned())
+}
+
+fn number<T: FromStr>(setting: Option<String>) -> Option<T> {
+    setting?.parse().ok()
 }

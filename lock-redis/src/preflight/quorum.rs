@@ -1,68 +1,99 @@
-//! The preflight of a quorum. It merges the findings of its nodes, and checks that enough of them
-//! respond, and that no two are the same server.
+//! The preflight of a quorum: several independent backends, its *nodes*, each of which has one vote
+//! for a lock.
+//!
+//! It merges the findings of the nodes, and checks that enough of them respond, and that no two are
+//! the same server.
 
 use leasehold::Result;
 
 use super::report::{ServerReport, merge_findings};
 use crate::fitness::{Check, Finding, Preflight, Severity};
 
-/// Combines the findings of all nodes, or the errors of those that can't be checked. A lease needs
-/// `needed` of the nodes.
+/// A node of the quorum that has responded.
+struct CheckedNode {
+    /// The node's position in the quorum, from 1.
+    number: usize,
+    /// Several if the node is a Cluster.
+    servers: Vec<ServerReport>,
+}
+
+impl CheckedNode {
+    fn run_ids(&self) -> impl Iterator<Item = &String> {
+        self.servers.iter().filter_map(|server| server.run_id.as_ref())
+    }
+
+    fn shares_a_server_with(&self, other: &Self) -> bool {
+        self.run_ids().any(|run_id| other.has_server(run_id))
+    }
+
+    fn has_server(&self, run_id: &str) -> bool {
+        self.run_ids().any(|own| own == run_id)
+    }
+}
+
+/// Combines the reports of all nodes, or the errors of those that can't be checked. A lock needs
+/// the votes of `needed` nodes.
 pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<ServerReport>>>) -> Preflight {
     let count = nodes.len();
-    let mut unchecked = Vec::new();
-    let mut reports = Vec::<(usize, Vec<ServerReport>)>::new();
+    let responding = nodes.iter().filter(|node| node.is_ok()).count();
+
+    let mut findings = Vec::new();
+    let mut checked = Vec::new();
     for (number, node) in (1..).zip(nodes) {
         match node {
-            Ok(servers) => reports.push((number, servers)),
-            Err(error) => unchecked.push(format!("node {number} can't be checked: {error}")),
+            Ok(servers) => checked.push(CheckedNode { number, servers }),
+            Err(error) => findings.push(Finding {
+                check: Check::Quorum,
+                severity: severity_of_lost_votes(responding, needed),
+                reason: format!("node {number} can't be checked: {error}"),
+                remedy: format!("restore this node: a lock needs {needed} of {count} nodes"),
+            }),
         }
     }
 
-    let severity_for =
-        |votes_left| if votes_left < needed { Severity::Refuse } else { Severity::Warn };
-    let severity = severity_for(reports.len());
-    let mut findings: Vec<_> = unchecked
-        .into_iter()
-        .map(|reason| {
-            let remedy = format!("restore this node: a lock needs {needed} of {count} nodes");
-            Finding { check: Check::Quorum, severity, reason, remedy }
-        })
-        .collect();
-
     // If all nodes are needed, two of them may be one server, with different kinds of keys.
-    let duplicates = if needed < count { same_servers(&reports) } else { Vec::new() };
-    let severity = severity_for(count - duplicates.len());
-    findings.extend(duplicates.into_iter().map(|(one, other)| Finding {
-        check: Check::Quorum,
-        severity,
-        reason: format!("nodes {one} and {other} are the same server: it has one vote, and both are lost with it"),
-        remedy: "give each node a server of its own".to_owned(),
-    }));
-
-    let servers = reports.into_iter().flat_map(|(number, servers)| {
-        let named = move |report: ServerReport| ServerReport {
-            server: format!("node {number} at {}", report.server),
-            ..report
-        };
-        servers.into_iter().map(named)
-    });
-    findings.extend(merge_findings(&servers.collect::<Vec<_>>()));
+    if needed < count {
+        findings.extend(duplicate_findings(&checked, count, needed));
+    }
+    findings.extend(merge_findings(&labelled_reports(checked)));
     Preflight::new(findings)
 }
 
-/// Pairs of nodes that are the same server, the earlier one first.
-fn same_servers(reports: &[(usize, Vec<ServerReport>)]) -> Vec<(usize, usize)> {
-    let is_of = |server: &ServerReport, node: &[ServerReport]| {
-        server.process.is_some() && node.iter().any(|other| other.process == server.process)
-    };
-    let duplicates = reports.iter().enumerate().filter_map(|(at, (number, servers))| {
-        let same = |(_, before): &&(usize, Vec<ServerReport>)| {
-            servers.iter().any(|server| is_of(server, before))
-        };
-        reports[..at].iter().find(same).map(|(before, _)| (*before, *number))
-    });
-    duplicates.collect()
+/// Losing votes is only a warning while a lock can still get enough.
+const fn severity_of_lost_votes(votes_left: usize, needed: usize) -> Severity {
+    if votes_left < needed { Severity::Refuse } else { Severity::Warn }
+}
+
+/// A finding for each node that is the same server as an earlier one, in a quorum of `count` nodes.
+fn duplicate_findings(nodes: &[CheckedNode], count: usize, needed: usize) -> Vec<Finding> {
+    let mut reasons = Vec::new();
+    for (index, node) in nodes.iter().enumerate() {
+        let earlier_nodes = &nodes[..index];
+        if let Some(earlier) = earlier_nodes.iter().find(|other| node.shares_a_server_with(other)) {
+            reasons.push(format!(
+                "nodes {} and {} are the same server: it has one vote, and both are lost with it",
+                earlier.number, node.number
+            ));
+        }
+    }
+
+    let severity = severity_of_lost_votes(count - reasons.len(), needed);
+    let remedy = "give each node a server of its own";
+    let finding =
+        |reason| Finding { check: Check::Quorum, severity, reason, remedy: remedy.into() };
+    reasons.into_iter().map(finding).collect()
+}
+
+/// The reports of all servers, each with the number of its node before its address.
+fn labelled_reports(nodes: Vec<CheckedNode>) -> Vec<ServerReport> {
+    let mut reports = Vec::new();
+    for CheckedNode { number, servers } in nodes {
+        for report in servers {
+            let server = format!("node {number} at {}", report.server);
+            reports.push(ServerReport { server, ..report });
+        }
+    }
+    reports
 }
 
 #[cfg(test)]
@@ -71,10 +102,10 @@ mod tests {
 
     use super::*;
 
-    fn node(process: &str) -> Result<Vec<ServerReport>> {
-        let server = format!("at-{process}");
-        let process = Some(process.to_owned());
-        Ok(vec![ServerReport { server, process, clock: None, findings: Vec::new() }])
+    fn node(run_id: &str) -> Result<Vec<ServerReport>> {
+        let server = format!("at-{run_id}");
+        let run_id = Some(run_id.to_owned());
+        Ok(vec![ServerReport { server, run_id, clock: None, findings: Vec::new() }])
     }
 
     fn down() -> Result<Vec<ServerReport>> {

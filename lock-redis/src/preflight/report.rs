@@ -1,15 +1,15 @@
 //! The findings of several servers, and how they are combined.
 
-use crate::fitness::{Finding, Offset};
+use crate::fitness::{ClockOffset, Finding};
 
 /// The preflight's results for one server.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerReport {
     /// The server's address.
     pub(super) server: String,
-    /// The `run_id` of its process, if it is known.
-    pub(super) process: Option<String>,
-    pub(super) clock: Option<Offset>,
+    /// Identifies the server's process, if it is known.
+    pub(super) run_id: Option<String>,
+    pub(super) clock: Option<ClockOffset>,
     pub(super) findings: Vec<Finding>,
 }
 
