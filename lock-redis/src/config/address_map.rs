@@ -1,4 +1,5 @@
-//! Translates the addresses that a Cluster or Sentinels announce.
+//! Translates the addresses that a Cluster or Sentinels announce, with the function that the user
+//! gave to `RedisConfig::address_map`. Behind NAT, the announced addresses can't be reached.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -19,7 +20,7 @@ impl AddressMap {
         Self(Some(Arc::new(map)))
     }
 
-    /// Whether it leaves every address as it is.
+    /// Whether the user gave no function, so that every address stays as it is.
     pub(crate) const fn is_empty(&self) -> bool {
         self.0.is_none()
     }
@@ -32,32 +33,25 @@ impl AddressMap {
     ) -> Result<Vec<(String, u16)>> {
         let Some(map) = self.0.clone() else { return Ok(addresses) };
 
-        let translating = tokio::task::spawn_blocking(move || {
-            // A Cluster names a server once for each of its ranges of slots.
-            let mut known = HashMap::new();
-            let each = addresses.into_iter().map(|address| {
-                known.entry(address).or_insert_with_key(|(host, port)| map(host, *port)).clone()
-            });
-            each.collect()
-        });
+        let translating = tokio::task::spawn_blocking(move || translate_each(&*map, addresses));
 
         #[expect(clippy::disallowed_methods, reason = "another thread works in real time")]
         match tokio::time::timeout(TIMEOUT, translating).await {
             Ok(Ok(translated)) => Ok(translated),
-            Ok(Err(_)) => Err(failed("`address_map` panicked".to_owned())),
-            Err(_) => Err(failed(format!("`address_map` took longer than {TIMEOUT:?}"))),
+            Ok(Err(_panic)) => Err(failed("`address_map` panicked".to_owned())),
+            Err(_timeout) => Err(failed(format!("`address_map` took longer than {TIMEOUT:?}"))),
         }
     }
 
-    /// Translates a host and port that the server at `by` has announced.
+    /// Translates a host and port that the server at `announcer` has announced.
     pub(crate) async fn announced(
         &self,
-        by: &ConnectionAddr,
+        announcer: &ConnectionAddr,
         host: String,
         port: u16,
     ) -> Result<ConnectionAddr> {
         let (host, port) = self.translate(vec![(host, port)]).await?.remove(0);
-        Ok(Self::with_tls_of(by, host, port))
+        Ok(Self::with_tls_of(announcer, host, port))
     }
 
     /// Builds an address from a host and port, with the same TLS settings as `other`.
@@ -72,6 +66,18 @@ impl AddressMap {
             _ => ConnectionAddr::Tcp(host, port),
         }
     }
+}
+
+/// Calls `map` once for each distinct address. A Cluster repeats a server for each of its ranges of
+/// slots.
+fn translate_each(map: &Translate, addresses: Vec<(String, u16)>) -> Vec<(String, u16)> {
+    let mut cache = HashMap::new();
+    let mut translated = Vec::new();
+    for address in addresses {
+        let reachable = cache.entry(address).or_insert_with_key(|(host, port)| map(host, *port));
+        translated.push(reachable.clone());
+    }
+    translated
 }
 
 fn failed(message: String) -> Error {

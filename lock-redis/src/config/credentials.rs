@@ -1,4 +1,4 @@
-//! The settings for user and password.
+//! The settings for user and password, for the servers and for their Sentinels.
 
 use std::error::Error as StdError;
 
@@ -8,6 +8,7 @@ use redis::RedisConnectionInfo;
 
 use super::RedisConfig;
 
+/// Replaces the user and password in the connection settings of the `redis` crate.
 pub(crate) fn apply_credentials(
     credentials: Credentials,
     settings: RedisConnectionInfo,
@@ -76,13 +77,13 @@ impl RedisConfig {
 
     /// The credentials that were configured for the Sentinels.
     pub(crate) fn sentinel_credentials(&self) -> Result<Option<Credentials>> {
-        match (self.sentinel_user.as_deref(), &self.sentinel_password) {
-            (Some(_), None) => {
+        let user = self.sentinel_user.as_deref();
+        match &self.sentinel_password {
+            Some(password) => Ok(Some(Credentials::new(user.unwrap_or("default"), password))),
+            None if user.is_some() => {
                 Err(Error::invalid("sentinel_password", "", "set together with `sentinel_user`"))
             }
-            (user, password) => Ok(password
-                .as_ref()
-                .map(|password| Credentials::new(user.unwrap_or("default"), password))),
+            None => Ok(None),
         }
     }
 }

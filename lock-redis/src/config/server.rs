@@ -1,13 +1,10 @@
-//! The server to connect to, and the name of the connections.
+//! Where a [`RedisConfig`] gets its server from: a URL, or the settings of a `redis` client.
 
-use leasehold::{Error, Holder, Result};
+use leasehold::Result;
 #[cfg(feature = "redis-1")]
 use redis::ConnectionInfo;
 
 use super::{RedisConfig, url::Endpoints};
-
-/// The longest name of a connection, in bytes.
-const MAX_NAME: usize = 128;
 
 /// The server's address and credentials.
 #[derive(Clone)]
@@ -33,27 +30,6 @@ impl ServerSource {
         let hosts = self.endpoints()?.hosts;
         Ok(hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
     }
-}
-
-/// Rejects a connection name that the server would reject.
-pub(super) fn check_name(name: &str) -> Result<()> {
-    if !name.is_empty() && name.len() <= MAX_NAME && name.bytes().all(is_visible) {
-        return Ok(());
-    }
-    let bound = format!("1 to {MAX_NAME} visible ASCII characters, without a space");
-    Err(Error::invalid("client_name", format_args!("{name:?}"), bound))
-}
-
-/// This program's name, reduced to a valid connection name.
-pub(super) fn program_name() -> String {
-    let process = Holder::this_process();
-    let name = process.label().unwrap_or_default().bytes().filter(|&byte| is_visible(byte));
-    let name: String = name.take(MAX_NAME).map(char::from).collect();
-    if name.is_empty() { "leasehold".to_owned() } else { name }
-}
-
-const fn is_visible(byte: u8) -> bool {
-    byte.is_ascii_graphic()
 }
 
 impl RedisConfig {
@@ -82,6 +58,6 @@ impl RedisConfig {
     /// Otherwise that crate makes the connections, so a program that enables both rustls providers
     /// must install one.
     pub fn from_connection_info(info: ConnectionInfo) -> Self {
-        Self::of(ServerSource::Info(leasehold::__internal::Opaque::new(info)))
+        Self::with_defaults(ServerSource::Info(leasehold::__internal::Opaque::new(info)))
     }
 }

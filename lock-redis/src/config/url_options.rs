@@ -16,12 +16,13 @@ enum OptionKind {
     Database,
     User,
     Password,
+    /// The user or password for the Sentinels.
     SentinelLogin,
     /// Whether there is TLS.
     Tls,
     /// Whether the server's certificate is checked.
     Verification,
-    /// Whether that check is disabled.
+    /// Whether the check of the server's certificate is disabled.
     NoVerification,
     /// Certificates, protocol versions and other details of TLS.
     TlsDetail,
@@ -29,9 +30,12 @@ enum OptionKind {
 
 impl OptionKind {
     /// Classifies an option. Returns `None` if it is safe to ignore, such as `family`.
+    ///
+    /// Case and separators don't matter. Some names match exactly, and others by a fragment. The
+    /// first match wins, so that `ssl_handshake_timeout` is a timeout and not a detail of TLS.
     fn of(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase().replace(['_', '-', '.'], "");
-        let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
+        let has = |fragments: &[&str]| contains_any(&name, fragments);
         let is_login =
             has(&["user", "login", "pass", "pwd", "auth", "credential", "token", "secret"]);
 
@@ -54,18 +58,22 @@ impl OptionKind {
     /// Whether `info` already agrees with this value of the option.
     fn is_in_effect(self, value: &str, info: &ConnectionInfo) -> bool {
         let settings = info.redis_settings();
-        let switch = setting::parse::<bool>(value).ok();
+        // `None` unless the value is a word such as `true` or `off`.
+        let as_bool = setting::parse::<bool>(value).ok();
         let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
         match self {
             Self::Database => value.parse() == Ok(settings.db()),
             Self::User => value == settings.username().unwrap_or("default"),
             Self::Password => value == settings.password().unwrap_or_default(),
-            Self::Tls => switch.or(value.is_empty().then_some(true)) == Some(is_tls),
+            // A bare `?ssl` asks for TLS.
+            Self::Tls if value.is_empty() => is_tls,
+            Self::Tls => as_bool == Some(is_tls),
             Self::Verification => {
                 let required = ["required", "cert_required", "full", "peer"];
-                is_tls && (switch == Some(true) || required.contains(&&*value.to_lowercase()))
+                let is_required = required.contains(&value.to_lowercase().as_str());
+                is_tls && (as_bool == Some(true) || is_required)
             }
-            Self::NoVerification => switch == Some(false),
+            Self::NoVerification => as_bool == Some(false),
             Self::SentinelLogin | Self::TlsDetail => false,
         }
     }
@@ -73,56 +81,82 @@ impl OptionKind {
     /// Explains what to write instead of the option.
     fn remedy(self, value: &str, info: &ConnectionInfo) -> String {
         let is_socket = matches!(info.addr(), ConnectionAddr::Unix(_));
-        let number =
-            value.parse::<u16>().map_or_else(|_| "NUMBER".to_owned(), |number| number.to_string());
         match self {
-            Self::Database if is_socket => return format!("name the database once, as `?db={number}`"),
-            Self::Database => return format!("end the path of the url with the database, as `/{number}`"),
-            Self::User | Self::Password if is_socket => "give the login once, as `?user=USER&pass=PASSWORD`",
-            Self::User | Self::Password => "give the login before the host, as `USER:PASSWORD@HOST`",
-            Self::SentinelLogin => "use the settings `sentinel_user` and `sentinel_password`",
-            Self::Tls => "the scheme decides, `rediss://` with TLS and `redis://` without",
+            Self::Database => {
+                // The value is shown only if it is a number, since it could be a secret.
+                let number = value.parse::<u16>().map_or("NUMBER".to_owned(), |db| db.to_string());
+                if is_socket {
+                    format!("name the database once, as `?db={number}`")
+                } else {
+                    format!("end the path of the url with the database, as `/{number}`")
+                }
+            }
+            Self::User | Self::Password if is_socket => {
+                "give the login once, as `?user=USER&pass=PASSWORD`".into()
+            }
+            Self::User | Self::Password => {
+                "give the login before the host, as `USER:PASSWORD@HOST`".into()
+            }
+            Self::SentinelLogin => "use the settings `sentinel_user` and `sentinel_password`".into(),
+            Self::Tls => "the scheme decides, `rediss://` with TLS and `redis://` without".into(),
             Self::Verification | Self::NoVerification => {
-                "`rediss://` always checks the certificate; to trust a self-signed one, give it as `root_certificate`"
+                "`rediss://` always checks the certificate; to trust a self-signed one, give it as `root_certificate`".into()
             }
             Self::TlsDetail => {
-                "use `rediss://`, and the settings `root_certificate`, `client_certificate` and `client_key`"
+                "use `rediss://`, and the settings `root_certificate`, `client_certificate` and `client_key`".into()
             }
         }
-        .to_owned()
     }
+}
+
+/// Why an option is accepted.
+#[derive(PartialEq, Eq)]
+enum Accepted {
+    /// The option agrees with the rest of the URL.
+    InEffect,
+    /// The option is safe to ignore.
+    Irrelevant,
 }
 
 /// Checks that a URL's options, which follow its `?` or `#`, agree with the parsed `info`.
 pub(super) fn check(options: &str, info: &ConnectionInfo) -> Result<()> {
-    let decode =
-        |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
-    let passes = |option: &str| {
-        let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        let name = decode(name);
-        let value = decode(value);
-        match OptionKind::of(&name) {
-            Some(kind) if kind.is_in_effect(&value, info) => Ok(true),
-            Some(kind) => Err(rejection(&name, &kind.remedy(&value, info))),
-            None => Ok(false),
-        }
-    };
-
     for option in options.split(['&', '#']) {
-        // Some clients use other separators. An accepted option is not split, since it may be a
-        // password that contains them.
-        if !passes(option)? {
-            option.split([';', ',', '?']).try_for_each(|part| passes(part).map(drop))?;
+        // Some clients use other separators, so an irrelevant option may hide relevant ones. An
+        // option that is in effect is not split, since it may be a password with those characters.
+        if check_option(option, info)? == Accepted::Irrelevant {
+            for part in option.split([';', ',', '?']) {
+                check_option(part, info)?;
+            }
         }
     }
     Ok(())
 }
 
+/// Checks one `name=value`.
+fn check_option(option: &str, info: &ConnectionInfo) -> Result<Accepted> {
+    let (name, value) = option.split_once('=').unwrap_or((option, ""));
+    let name = url_decode(name);
+    let value = url_decode(value);
+    match OptionKind::of(&name) {
+        None => Ok(Accepted::Irrelevant),
+        Some(kind) if kind.is_in_effect(&value, info) => Ok(Accepted::InEffect),
+        Some(kind) => Err(rejection(&name, &kind.remedy(&value, info))),
+    }
+}
+
+fn url_decode(text: &str) -> String {
+    percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
+}
+
+fn contains_any(name: &str, fragments: &[&str]) -> bool {
+    fragments.iter().any(|fragment| name.contains(fragment))
+}
+
 /// The error for a rejected option. It never shows the value, nor a name that could be part of a
 /// value.
 fn rejection(name: &str, remedy: &str) -> Error {
-    let plain = |c: char| c.is_ascii_alphabetic() || "_-.".contains(c);
-    let name = if name.len() <= 32 && name.chars().all(plain) { name } else { "…" };
+    let is_name_char = |c: char| c.is_ascii_alphabetic() || "_-.".contains(c);
+    let name = if name.len() <= 32 && name.chars().all(is_name_char) { name } else { "…" };
     let bound = format!("without the option `{name}`, which would have no effect: {remedy}");
     Error::invalid("url", "…", bound)
 }
