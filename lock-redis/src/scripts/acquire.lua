@@ -78,7 +78,7 @@ if keys_held == #records then
   -- Only the minimum hold is left of the lease, and its id can't be granted again.
   if released_record then
     if ticket_ttl then return save_and_reply({ {{ACQUIRE_ID_REUSED}} }) end
-    return reply_contended(released_record, { {{ACQUIRE_HELD}}, now }, released_record.count)
+    return reply_contended(released_record, { {{ACQUIRE_HELD}}, now }, released_record.waiter_count)
   end
 
   -- A retry extends the lease. During a quarantine an old primary may still be serving, and it
@@ -102,17 +102,17 @@ end
 -- All holders and waiters of a semaphore must agree on its limit.
 local function conflicting_limit(record)
   local has_limit = request.permits and request.limit > 0
-  if has_limit and record.finite > 0 and record.limit ~= request.limit then return record.limit end
-  if has_limit and record.count > 0 and record.waiting_finite > 0
-    and record.waiting_limit ~= request.limit
+  if has_limit and record.limited_leases > 0 and record.shared_limit ~= request.limit then return record.shared_limit end
+  if has_limit and record.waiter_count > 0 and record.limited_waiters > 0
+    and record.waiter_limit ~= request.limit
   then
-    return record.waiting_limit
+    return record.waiter_limit
   end
 end
 
 for _, record in ipairs(records) do
   -- If only waiters disagree, they may have expired.
-  if conflicting_limit(record) and record.finite == 0 then refresh_waiting_limit(record) end
+  if conflicting_limit(record) and record.limited_leases == 0 then refresh_waiter_limit(record) end
   if conflicting_limit(record) then
     return save_and_reply({ {{ACQUIRE_LIMIT_MISMATCH}}, conflicting_limit(record) })
   end
@@ -140,7 +140,7 @@ if ticket_ttl == '0' then
   local waiter = find_waiter(first_record, request.id)
   if waiter then
     dequeue(first_record, waiter)
-    serve(first_record, request.epoch_id, channel)
+    serve_waiters(first_record, request.epoch_id, channel)
   end
   add_tombstones(first_record, { request.id })
   return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
@@ -157,7 +157,7 @@ for _, record in ipairs(records) do
 
     if ticket_ttl then renew_ticket(record, waiter, ticket_ttl) end
     if ticket_ttl or has_live_ticket(record, waiter) then
-      position = waiter.place
+      position = waiter.position
     else
       dequeue(record, waiter)
     end
@@ -166,8 +166,8 @@ end
 
 -- A lease may have expired since the last script ran. Waiters come first, which may include us.
 for _, record in ipairs(records) do
-  if record.count > 0 then
-    local token, ttl = serve(record, request.epoch_id, channel, position and request.id)
+  if record.waiter_count > 0 then
+    local token, ttl = serve_waiters(record, request.epoch_id, channel, position and request.id)
     if token then return reply_granted(token, ttl) end
   end
 end
@@ -177,7 +177,7 @@ local was_queued = position
 if not position then
   local contended_record = nil
   for _, record in ipairs(records) do
-    if record.count > 0 or not is_compatible(record, request) then
+    if record.waiter_count > 0 or not is_compatible(record, request) then
       contended_record = record
       break
     end
@@ -190,19 +190,19 @@ if not position then
   end
 
   if not ticket_ttl then
-    return reply_contended(contended_record, { {{ACQUIRE_HELD}}, now }, contended_record.count)
+    return reply_contended(contended_record, { {{ACQUIRE_HELD}}, now }, contended_record.waiter_count)
   end
   position = enqueue(first_record, request, ticket_ttl, channel)
 
   -- All waiters ahead may be unreachable, and then it is our turn already.
   if is_compatible(first_record, request) then
-    local token = serve(first_record, request.epoch_id, channel, request.id)
+    local token = serve_waiters(first_record, request.epoch_id, channel, request.id)
     if token then return reply_granted(token, request.ttl) end
   end
 end
 
 -- This is an upper bound, since the queue may have holes.
-local waiters_ahead = math.min(position - first_record.head, first_record.count - 1)
+local waiters_ahead = math.min(position - first_record.head, first_record.waiter_count - 1)
 if ticket_ttl then
   return reply_contended(
     first_record,

@@ -2,7 +2,7 @@
 
 -- A holder may miss the message. Reclaims must fail for as long as it may consider the lease valid,
 -- or its manifest may list it, which is this long after the lease's expiry.
-local BAN_MARGIN = {{published_ahead}} + {{tombstone_ttl}}
+local BAN_MARGIN = {{max_prepublished_ttl}} + {{tombstone_ttl}}
 
 -- None of the leases would have lasted beyond `expiry`. Each message ends with `suffix`.
 local function ban_reclaims(record, ids, expiry, channel, suffix)

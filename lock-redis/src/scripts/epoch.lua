@@ -35,12 +35,12 @@ end
 local function ensure_floor(epoch_id)
   if epoch_id == NO_EPOCH then return true end
 
-  cached_floor = redis.call('GET', FLOOR)
+  cached_floor = redis.call('GET', FLOOR_KEY)
   if cached_floor then return true end
 
-  -- In a Cluster, `LIFE` is unreadable while its slot migrates, until the next heartbeat picks
+  -- In a Cluster, `EPOCH_KEY` is unreadable while its slot migrates, until the next heartbeat picks
   -- another key. Meanwhile the epoch counts as open, unless the server has ever been flushed.
-  local epoch_state = redis.pcall('GET', LIFE)
+  local epoch_state = redis.pcall('GET', EPOCH_KEY)
   if type(epoch_state) == 'table' then
     local stats = tostring(redis.pcall('INFO', 'commandstats'))
     epoch_state = not string.find(stats, 'cmdstat_flush%a+:calls=[1-9]') and 'open'
@@ -50,7 +50,7 @@ local function ensure_floor(epoch_id)
   local epoch_start = epoch_state == 'open' and 1
     or epoch_state and string.match(epoch_state .. ' ', '^%x+ (%d+) 0 ')
   return epoch_start
-    and redis.call('SET', FLOOR, string.format('%016d', epoch_start - 1){{ttl_option}})
+    and redis.call('SET', FLOOR_KEY, string.format('%016d', epoch_start - 1){{ttl_option}})
 end
 
 -- Stamps a record with the id of the open epoch.
@@ -59,9 +59,9 @@ local function enter_epoch(record, epoch_id)
 
   -- Waiters of an earlier epoch may have been served already, in writes that were lost. So their
   -- queue is dropped, and those who still wait join again.
-  local waiter = record.count > 0
+  local waiter = record.waiter_count > 0
     and (waiter_at(record, record.tail) or waiter_at(record, record.head))
-  if record.count > 0 and not (is_same_epoch(record.epoch_id, epoch_id)
+  if record.waiter_count > 0 and not (is_same_epoch(record.epoch_id, epoch_id)
     or waiter and was_migrated(record.epoch_id, waiter.since))
   then
     drop_queue(record)
@@ -72,8 +72,8 @@ end
 
 -- Grants what has become free to the waiters, if the epoch allows grants.
 local function hand_off(record, epoch_id, quarantine, caller_channel)
-  if record.count == 0 or grant_blocker({ record }, epoch_id, quarantine) then return end
+  if record.waiter_count == 0 or grant_blocker({ record }, epoch_id, quarantine) then return end
 
   enter_epoch(record, epoch_id)
-  serve(record, epoch_id, caller_channel)
+  serve_waiters(record, epoch_id, caller_channel)
 end

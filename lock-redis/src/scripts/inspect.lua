@@ -11,7 +11,7 @@ local leases, waiters = {}, {}
 
 if has_exclusive_lease(record) then
   leases[1] = describe(find_lease(record, record.id), record.holder)
-elseif record.used > 0 then
+elseif record.held_permits > 0 then
   for _, id in ipairs(
     checked_read(record.key .. ':x', 'ZRANGEBYSCORE', record.key .. ':x', '(' .. now, '+inf')
   ) do
@@ -20,7 +20,7 @@ elseif record.used > 0 then
   end
 end
 
-if record.count > 0 then
+if record.waiter_count > 0 then
   for position = record.head, record.tail do
     local waiter = waiter_at(record, position)
     if waiter and has_live_ticket(record, waiter) then

@@ -2,9 +2,9 @@
 -- key may have been granted to someone else. Its holder must then be told of the loss.
 
 -- In a Cluster, the epoch's state can move to another key, where it opens on its own schedule.
--- `LIFE` is then unreadable or no longer updated, and it is safer to assume an open epoch.
+-- `EPOCH_KEY` is then unreadable or no longer updated, and it is safer to assume an open epoch.
 local function may_be_open()
-  local epoch_state = redis.pcall('GET', LIFE)
+  local epoch_state = redis.pcall('GET', EPOCH_KEY)
   -- An error table is true, and a missing key is false.
   if type(epoch_state) ~= 'string' then return epoch_state end
 

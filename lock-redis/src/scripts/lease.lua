@@ -31,36 +31,36 @@ end
 
 local function add_shared(record, id, lease, expiry)
   -- Entries that outlived their record are not in its totals, but would be subtracted on expiry.
-  if record.used == 0 then redis.call('DEL', record.key .. ':s', record.key .. ':x') end
+  if record.held_permits == 0 then redis.call('DEL', record.key .. ':s', record.key .. ':x') end
 
   write_shared(record, id, lease)
   redis.call('ZADD', record.key .. ':x', string.format('%d', expiry), id)
 
-  record.used = record.used + lease.permits
-  if lease.limit > 0 then record.limit, record.finite = lease.limit, record.finite + 1 end
-  record.latest, record.dirty = math.max(record.latest, expiry), true
+  record.held_permits = record.held_permits + lease.permits
+  if lease.limit > 0 then record.shared_limit, record.limited_leases = lease.limit, record.limited_leases + 1 end
+  record.shared_until, record.dirty = math.max(record.shared_until, expiry), true
 end
 
 local function remove_shared(record, id, lease)
   redis.call('HDEL', record.key .. ':s', id)
   redis.call('ZREM', record.key .. ':x', id)
 
-  record.used = record.used - lease.permits
-  if lease.limit > 0 then record.finite = record.finite - 1 end
-  if record.finite == 0 then record.limit = 0 end
-  if record.used == 0 then record.latest = 0 end
+  record.held_permits = record.held_permits - lease.permits
+  if lease.limit > 0 then record.limited_leases = record.limited_leases - 1 end
+  if record.limited_leases == 0 then record.shared_limit = 0 end
+  if record.held_permits == 0 then record.shared_until = 0 end
   record.dirty = true
 end
 
 -- No script runs when a lease expires, so operations call this before they rely on the totals. An
 -- exclusive lease needs no removal, since its expiry is checked wherever it matters.
 local function remove_expired(record)
-  if record.used == 0 then return end
+  if record.held_permits == 0 then return end
 
   -- Resetting everything also repairs totals that no longer match the sets.
-  if record.latest <= now_us then
+  if record.shared_until <= now_us then
     redis.call('DEL', record.key .. ':s', record.key .. ':x')
-    record.used, record.limit, record.finite, record.latest, record.dirty = 0, 0, 0, 0, true
+    record.held_permits, record.shared_limit, record.limited_leases, record.shared_until, record.dirty = 0, 0, 0, 0, true
     return
   end
 
@@ -75,30 +75,30 @@ end
 -- The earliest expiry of a live lease, or nil if there is none.
 local function next_expiry(record)
   if has_exclusive_lease(record) then return record.expiry end
-  if record.used == 0 then return nil end
-  return tonumber(redis.call('ZRANGE', record.key .. ':x', 0, 0, 'WITHSCORES')[2]) or record.latest
+  if record.held_permits == 0 then return nil end
+  return tonumber(redis.call('ZRANGE', record.key .. ':x', 0, 0, 'WITHSCORES')[2]) or record.shared_until
 end
 
 -- Whether the request can hold the key together with the live leases.
 local function is_compatible(record, request)
   if has_exclusive_lease(record) then return false end
-  if record.used == 0 then return true end
+  if record.held_permits == 0 then return true end
   if not request.permits then return false end
-  if request.limit > 0 and record.limit > 0 and request.limit ~= record.limit then return false end
+  if request.limit > 0 and record.shared_limit > 0 and request.limit ~= record.shared_limit then return false end
 
-  local limit = math.max(request.limit, record.limit)
-  return limit == 0 or record.used + request.permits <= limit
+  local limit = math.max(request.limit, record.shared_limit)
+  return limit == 0 or record.held_permits + request.permits <= limit
 end
 
 -- Returns a fencing token above every earlier one of these keys. Normally that is the time.
 local function next_token(records, epoch_id)
   local token = now_us
   for _, record in ipairs(records) do
-    token = math.max(token, record.last + 1)
+    token = math.max(token, record.last_token + 1)
 
     -- The key may have had a greater token in a record that is gone. Giving up an id recreates
     -- the record without a token. With epochs, a reclaim can also recreate it with an old token.
-    if record.last == 0 or epoch_id ~= NO_EPOCH then
+    if record.last_token == 0 or epoch_id ~= NO_EPOCH then
       cached_floor = tonumber(cached_floor or '') or read_floor()
       token = math.max(token, cached_floor + 1)
     end
@@ -114,7 +114,7 @@ local function grant(record, request, token)
   if hold ~= '0' and hold ~= '{{HOLD_RELEASED}}' and not request.is_offer then
     expiry, hold = lasting_until({ granted = granted_at, expiry = expiry, hold = hold }, expiry)
   end
-  record.last, record.epoch_id, record.dirty = token, request.epoch_id, true
+  record.last_token, record.epoch_id, record.dirty = token, request.epoch_id, true
 
   if not request.permits then
     if record.id ~= NO_ID and (record.expiry == 0 or record.hold == '{{HOLD_RELEASED}}') then
@@ -149,24 +149,24 @@ local function find_lease(record, id)
     return {
       expiry = record.expiry,
       granted = record.granted,
-      token = record.last,
+      token = record.last_token,
       hold = record.hold,
       limit = 0,
     }
   end
 
-  if record.used == 0 then return nil end
+  if record.held_permits == 0 then return nil end
   local lease = read_shared(record, id)
   if lease then
-    lease.expiry = tonumber(redis.call('ZSCORE', record.key .. ':x', id)) or record.latest
+    lease.expiry = tonumber(redis.call('ZSCORE', record.key .. ':x', id)) or record.shared_until
   end
   return lease
 end
 
 -- Called when a shared lease ends early, so that the record is not kept longer than needed.
-local function update_latest_expiry(record)
-  record.latest, record.dirty =
-    tonumber(redis.call('ZRANGE', record.key .. ':x', -1, -1, 'WITHSCORES')[2]) or record.latest,
+local function update_shared_until(record)
+  record.shared_until, record.dirty =
+    tonumber(redis.call('ZRANGE', record.key .. ':x', -1, -1, 'WITHSCORES')[2]) or record.shared_until,
     true
 end
 
@@ -174,7 +174,7 @@ end
 local function update_lease(record, id, lease, expiry, hold)
   -- A late lease's token may be below the floor. The fast paths would trust that token, so the
   -- tombstone that turns them away must last as long as the lease.
-  if record.tombs > now_us and expiry > lease.expiry and has_tombstone(record, 'late ' .. id) then
+  if record.tombstones_until > now_us and expiry > lease.expiry and has_tombstone(record, 'late ' .. id) then
     add_tombstones(record, { 'late ' .. id }, expiry)
   end
 
@@ -184,11 +184,11 @@ local function update_lease(record, id, lease, expiry, hold)
   end
 
   redis.call('ZADD', record.key .. ':x', string.format('%d', expiry), id)
-  if expiry > record.latest then
-    record.latest, record.dirty = expiry, true
+  if expiry > record.shared_until then
+    record.shared_until, record.dirty = expiry, true
   elseif expiry < lease.expiry then
     -- A release has shortened the lease to its minimum hold.
-    update_latest_expiry(record)
+    update_shared_until(record)
   end
 
   if hold ~= lease.hold then
@@ -215,7 +215,7 @@ end
 local function end_lease(record, id, lease)
   if lease.permits then
     remove_shared(record, id, lease)
-    if record.used > 0 and lease.expiry >= record.latest then update_latest_expiry(record) end
+    if record.held_permits > 0 and lease.expiry >= record.shared_until then update_shared_until(record) end
     remember_released(record, id)
   else
     record.expiry, record.dirty = 0, true
@@ -233,7 +233,7 @@ local function append_holders(record, reply)
 
   if has_exclusive_lease(record) then
     append(record)
-  elseif record.used > 0 then
+  elseif record.held_permits > 0 then
     for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, {{MAX_REPLY_HOLDERS}} - 1)) do
       local lease = read_shared(record, id)
       if lease then append(lease) end

@@ -2,7 +2,7 @@
 -- without a limit. The token, expiry and minimum hold stay the same.
 local function narrow_lease(record, id, lease, permits)
   if lease.permits then
-    record.used, record.dirty = record.used - lease.permits + permits, true
+    record.held_permits, record.dirty = record.held_permits - lease.permits + permits, true
     lease.permits = permits
     write_shared(record, id, lease)
     return

@@ -18,12 +18,12 @@ local function waiter_at(record, position)
     checked_read(record.key .. ':w', 'HGET', record.key .. ':w', string.format('%d', position))
   if not text then return nil end
 
-  local waiter = { place = position, text = text }
-  waiter.ticket, waiter.since, waiter.channel, waiter.permits, waiter.limit, waiter.ttl,
+  local waiter = { position = position, text = text }
+  waiter.ticket_expiry, waiter.since, waiter.channel, waiter.permits, waiter.limit, waiter.ttl,
   waiter.id, waiter.hold, waiter.holder =
     string.match(text, '^(%d+) (%d+) (%S+) (%d+) (%d+) (%d+) (%x+) (%w+) %- (.*)$')
-  waiter.ticket, waiter.permits, waiter.limit, waiter.ttl =
-    tonumber(waiter.ticket), tonumber(waiter.permits), tonumber(waiter.limit), tonumber(waiter.ttl)
+  waiter.ticket_expiry, waiter.permits, waiter.limit, waiter.ttl =
+    tonumber(waiter.ticket_expiry), tonumber(waiter.permits), tonumber(waiter.limit), tonumber(waiter.ttl)
   if waiter.permits == 0 then waiter.permits = nil end
   return waiter
 end
@@ -31,17 +31,17 @@ end
 -- So that not every waiter has to poll, a process can renew one ticket for all its waiters on a
 -- key. That ticket is stored among the tombstones, under the process's channel.
 local function has_live_ticket(record, waiter)
-  if waiter.ticket > now_us then return true end
+  if waiter.ticket_expiry > now_us then return true end
 
-  record.tickets = record.tickets or {}
-  if record.tickets[waiter.channel] == nil then
-    record.tickets[waiter.channel] = has_tombstone(record, waiter.channel) or false
+  record.ticket_cache = record.ticket_cache or {}
+  if record.ticket_cache[waiter.channel] == nil then
+    record.ticket_cache[waiter.channel] = has_tombstone(record, waiter.channel) or false
   end
-  return record.tickets[waiter.channel]
+  return record.ticket_cache[waiter.channel]
 end
 
 local function find_waiter(record, id)
-  if record.count == 0 then return nil end
+  if record.waiter_count == 0 then return nil end
 
   -- The hash may have outlived an earlier record, so the position may be stale.
   local position = tonumber(checked_read(record.key .. ':w', 'HGET', record.key .. ':w', id) or nil)
@@ -51,17 +51,17 @@ local function find_waiter(record, id)
 end
 
 local function dequeue(record, waiter)
-  redis.call('HDEL', record.key .. ':w', string.format('%d', waiter.place), waiter.id)
+  redis.call('HDEL', record.key .. ':w', string.format('%d', waiter.position), waiter.id)
 
-  record.count, record.dirty = record.count - 1, true
-  if waiter.limit > 0 then record.waiting_finite = record.waiting_finite - 1 end
-  if waiter.place == record.head then record.head = record.head + 1 end
+  record.waiter_count, record.dirty = record.waiter_count - 1, true
+  if waiter.limit > 0 then record.limited_waiters = record.limited_waiters - 1 end
+  if waiter.position == record.head then record.head = record.head + 1 end
 end
 
 local function renew_ticket(record, waiter, ticket_ttl)
   local text =
     string.format('%016d', now_us + ticket_ttl) .. string.sub(waiter.text, {{TIME_LEN}} + 1)
-  redis.call('HSET', record.key .. ':w', string.format('%d', waiter.place), text)
+  redis.call('HSET', record.key .. ':w', string.format('%d', waiter.position), text)
   redis.call('PEXPIRE', record.key .. ':w', (record_ttl_ms(record)))
 end
 
@@ -70,9 +70,9 @@ end
 local function pack_waiters(record, waiters, free_position)
   for i = #waiters, 1, -1 do
     local waiter = waiters[i]
-    if waiter.place < free_position then
+    if waiter.position < free_position then
       local position = string.format('%d', free_position)
-      redis.call('HDEL', record.key .. ':w', string.format('%d', waiter.place))
+      redis.call('HDEL', record.key .. ':w', string.format('%d', waiter.position))
       redis.call('HSET', record.key .. ':w', position, waiter.text, waiter.id, position)
       free_position = free_position - 1
     end
@@ -82,7 +82,7 @@ end
 
 -- Every walk over the queue pays for its holes, so they are removed once they are the majority.
 local function compact_queue(record)
-  if record.count == 0 or record.tail - record.head <= 2 * record.count + {{QUEUE_SLACK}} then
+  if record.waiter_count == 0 or record.tail - record.head <= 2 * record.waiter_count + {{QUEUE_SLACK}} then
     return
   end
 
@@ -95,14 +95,14 @@ end
 -- Appends a waiter, and returns its position.
 local function enqueue(record, request, ticket_ttl, channel)
   compact_queue(record)
-  if record.count == 0 then
-    record.head, record.tail, record.waiting_limit, record.waiting_finite = 1, 0, 0, 0
+  if record.waiter_count == 0 then
+    record.head, record.tail, record.waiter_limit, record.limited_waiters = 1, 0, 0, 0
   end
 
-  record.tail, record.count, record.dirty = record.tail + 1, record.count + 1, true
+  record.tail, record.waiter_count, record.dirty = record.tail + 1, record.waiter_count + 1, true
   local limit = request.limit or 0
   if limit > 0 then
-    record.waiting_limit, record.waiting_finite = limit, record.waiting_finite + 1
+    record.waiter_limit, record.limited_waiters = limit, record.limited_waiters + 1
   end
 
   local position = string.format('%d', record.tail)
@@ -115,7 +115,7 @@ end
 
 local function drop_queue(record)
   redis.call('DEL', record.key .. ':w')
-  record.count, record.dirty = 0, true
+  record.waiter_count, record.dirty = 0, true
 end
 
 -- Checked before publishing, since the count that `PUBLISH` returns is not enough. It includes
@@ -144,7 +144,7 @@ end
 
 -- Removes expired waiters up to the first live one that has a semaphore limit. If there is none,
 -- the queue's limit is cleared, so that a dead waiter can't cause a limit mismatch.
-local function refresh_waiting_limit(record)
+local function refresh_waiter_limit(record)
   local has_live_waiter = false
   for position = record.head, math.min(record.tail, record.head + {{MAX_QUEUE_STEPS}}) do
     local waiter = waiter_at(record, position)
@@ -158,7 +158,7 @@ local function refresh_waiting_limit(record)
     end
 
     if position == record.tail then
-      record.waiting_limit, record.waiting_finite, record.dirty = 0, 0, true
+      record.waiter_limit, record.limited_waiters, record.dirty = 0, 0, true
       if not has_live_waiter then drop_queue(record) end
     end
   end
@@ -185,13 +185,13 @@ end
 --
 -- A script blocks the server, so the work is bounded. If some is left, a waiter is told to retry,
 -- and its call continues the work.
-local function serve(record, epoch_id, caller_channel, caller_id)
+local function serve_waiters(record, epoch_id, caller_channel, caller_id)
   local position = record.head
   local steps, grants = 0, 0
   local skipped, unreachable = {}, {}
   local last_granted_position, caller_token, caller_ttl
 
-  while record.count > 0 and position <= record.tail and not has_exclusive_lease(record) do
+  while record.waiter_count > 0 and position <= record.tail and not has_exclusive_lease(record) do
     local waiter = waiter_at(record, position)
     if waiter then
       steps = steps + 1
@@ -252,6 +252,6 @@ local function serve(record, epoch_id, caller_channel, caller_id)
   if last_granted_position then pack_waiters(record, skipped, last_granted_position) end
 
   -- The record counts waiters that don't exist, so their hash has expired.
-  if record.count > 0 and record.head > record.tail then drop_queue(record) end
+  if record.waiter_count > 0 and record.head > record.tail then drop_queue(record) end
   return caller_token, caller_ttl
 end

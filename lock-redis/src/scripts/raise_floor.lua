@@ -5,7 +5,7 @@
 --   'not below'  it was not, and keeps its value
 --   'refused'    the command failed
 --   'none'       the floor is missing, and only `ensure_floor` may create it
-floor_state = try_call('SET', FLOOR, now, 'GET'{{xx_option}}{{ttl_option}})
+floor_state = try_call('SET', FLOOR_KEY, now, 'GET'{{xx_option}}{{ttl_option}})
 if not floor_state then
   floor_state = {{missing_floor_state}}
 elseif floor_state.err then
@@ -14,6 +14,6 @@ elseif floor_state < now then
   floor_state = 'below'
 else
   -- Writing first saves a command in the usual case, but here it has to be undone.
-  redis.call('SET', FLOOR, floor_state{{ttl_option}})
+  redis.call('SET', FLOOR_KEY, floor_state{{ttl_option}})
   floor_state = 'not below'
 end

@@ -38,8 +38,8 @@ local function has_new_lease(record)
     -- The second half of the id changes within an epoch when the first replica connects.
     and string.sub(record.epoch_id, 1, {{EPOCH_HALF_LEN}})
       == string.sub(epoch_id, 1, {{EPOCH_HALF_LEN}})
-    and record.last >= epoch_start
-    and (has_exclusive_lease(record) or record.used > 0)
+    and record.last_token >= epoch_start
+    and (has_exclusive_lease(record) or record.held_permits > 0)
 end
 
 -- Whether a shared lease can be restored alongside the stored ones. Some of those may have been
@@ -47,9 +47,9 @@ end
 local function can_coexist(record, request, token)
   if not request.permits or has_exclusive_lease(record) then return false end
 
-  local limits_agree = request.limit == 0 or record.limit == 0 or request.limit == record.limit
+  local limits_agree = request.limit == 0 or record.shared_limit == 0 or request.limit == record.shared_limit
   return is_compatible(record, request) or (limits_agree
-    and (record.epoch_id ~= epoch_id or record.last <= token) and not has_new_lease(record))
+    and (record.epoch_id ~= epoch_id or record.last_token <= token) and not has_new_lease(record))
 end
 
 -- Whether the server has lost a downgrade of this lease.
@@ -69,14 +69,14 @@ local function remove_shared_if(record, is_obsolete)
     local lease = read_shared(record, id)
     if lease and is_obsolete(lease) then remove_shared(record, id, lease) end
   end
-  if record.used > 0 then update_latest_expiry(record) end
+  if record.held_permits > 0 then update_shared_until(record) end
 end
 
 -- Two limits are never in use at once, so older permits with another limit must have ended before
 -- this lease was granted. Read locks have no limit, and may still be held.
 local function remove_permits_of_old_limit(record, request, token)
   local limits_differ =
-    request.permits and request.limit > 0 and record.limit > 0 and request.limit ~= record.limit
+    request.permits and request.limit > 0 and record.shared_limit > 0 and request.limit ~= record.shared_limit
   if limits_differ and not has_new_lease(record) then
     remove_shared_if(record, function(lease) return lease.limit > 0 and lease.token <= token end)
   end
@@ -95,14 +95,14 @@ local function update_stored_lease(record, request, token, lease)
   end
 
   -- In a quorum, the token may be a greater one from another server.
-  if not lease.permits then record.last = math.max(record.last, token) end
+  if not lease.permits then record.last_token = math.max(record.last_token, token) end
   if is_narrower(request, lease) then
     narrow_lease(record, request.id, find_lease(record, request.id), request.permits)
   end
   record.dirty = true
 
   -- Another process may have reclaimed it late. That did no harm if the work had already ended.
-  if not request.usage and record.tombs > now_us then
+  if not request.usage and record.tombstones_until > now_us then
     redis.call('ZREM', record.key .. ':t', 'late ' .. request.id)
   end
   return earlier_outcome(record, request)
@@ -116,27 +116,27 @@ local function store_missing_lease(record, request, token)
     or has_tombstone(record, 'revoked ' .. request.id)
   if not has_ended then remove_permits_of_old_limit(record, request, token) end
   local coexists = can_coexist(record, request, token)
-  if has_ended or (not coexists and (record.last > token or has_new_lease(record))) then
+  if has_ended or (not coexists and (record.last_token > token or has_new_lease(record))) then
     return {{RECLAIM_LOST}}
   end
 
   -- Any grant in this epoch shows in the record or in the floor. A late lease is still stored,
   -- since its holder is still working.
-  local late = request.usage and is_late(math.max(record.last, read_floor()), token, request.usage)
+  local late = request.usage and is_late(math.max(record.last_token, read_floor()), token, request.usage)
 
   -- Older leases that conflict with this one must have ended before it was granted.
-  if not coexists and record.used > 0 then
+  if not coexists and record.held_permits > 0 then
     redis.call('DEL', record.key .. ':s', record.key .. ':x')
-    record.used, record.limit, record.finite, record.latest = 0, 0, 0, 0
+    record.held_permits, record.shared_limit, record.limited_leases, record.shared_until = 0, 0, 0, 0
   end
 
   -- This is not a new grant, so the record keeps its epoch id and its greatest token.
-  local last_token = math.max(record.last, token)
+  local last_token = math.max(record.last_token, token)
   request.epoch_id = record.epoch_id
   -- `release_fast.lua` trusts a token that equals its grant time. This one may be below the floor.
   if request.granted == token then request.granted = token - 1 end
   grant(record, request, token)
-  record.last = last_token
+  record.last_token = last_token
 
   -- The tombstone informs a holder that misses this reply. It lasts as long as the lease blocks the
   -- key, or for the tombstone TTL if the lease is being released.
@@ -159,12 +159,12 @@ local function restore_release(record, request, token, is_acknowledged)
   -- Clients remember only the latest exclusive release of a key, so it also ends older leases from
   -- earlier epochs. Their tokens identify those, since any acquire updates the record's epoch id.
   local ends_older_leases = not request.permits
-    and (record.epoch_id ~= epoch_id or record.last < epoch_start)
-    and (has_exclusive_lease(record) or record.used > 0)
+    and (record.epoch_id ~= epoch_id or record.last_token < epoch_start)
+    and (has_exclusive_lease(record) or record.held_permits > 0)
     and not has_new_lease(record)
 
   -- Newer shared leases may be stored alongside the old ones, and must stay.
-  if not request.permits and record.used > 0 then
+  if not request.permits and record.held_permits > 0 then
     remove_shared_if(record, function(lease) return lease.token < math.min(token, epoch_start) end)
   end
 
@@ -185,7 +185,7 @@ local function restore_release(record, request, token, is_acknowledged)
   end
 
   -- If a tombstone has prevented the replay, the older lease is still there.
-  if ends_older_leases and has_exclusive_lease(record) and record.last < token then
+  if ends_older_leases and has_exclusive_lease(record) and record.last_token < token then
     record.expiry, record.dirty = now_us, true
   end
   return outcome

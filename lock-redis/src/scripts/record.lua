@@ -52,24 +52,24 @@ local function load_record(key)
   local record = {
     key = key,
     -- The latest fencing token.
-    last = 0,
+    last_token = 0,
     epoch_id = NO_EPOCH,
     -- The `released` column.
-    gone = NO_RELEASED_IDS,
+    released_ids = NO_RELEASED_IDS,
     -- The exclusive lease.
     id = NO_ID, expiry = 0, granted = 0, hold = '0', holder = '',
     -- When the last tombstone expires.
-    tombs = 0,
+    tombstones_until = 0,
     -- The queue's first and last position, and the number of waiters.
-    head = 1, tail = 0, count = 0,
+    head = 1, tail = 0, waiter_count = 0,
     -- The semaphore limit that waiters ask for, and how many of them do.
-    waiting_limit = 0, waiting_finite = 0,
+    waiter_limit = 0, limited_waiters = 0,
     -- The permits that shared leases hold.
-    used = 0,
+    held_permits = 0,
     -- Their semaphore limit (0 for none), and how many of them have it.
-    limit = 0, finite = 0,
+    shared_limit = 0, limited_leases = 0,
     -- When the last shared lease expires.
-    latest = 0,
+    shared_until = 0,
   }
 
   local stored = checked_read(key, 'GET', key)
@@ -77,34 +77,34 @@ local function load_record(key)
     local sub = string.sub
     local extras
     record.hold, extras, record.holder = string.match(stored, '^(%w+) (%S+) (.*)$', {{first hold}})
-    record.last, record.expiry, record.granted =
+    record.last_token, record.expiry, record.granted =
       tonumber(sub(stored, {{token}})),
       tonumber(sub(stored, {{expiry}})),
       tonumber(sub(stored, {{granted}}))
-    record.epoch_id, record.gone, record.id =
+    record.epoch_id, record.released_ids, record.id =
       sub(stored, {{epoch}}), sub(stored, {{released}}), sub(stored, {{id}})
 
-    if not (record.hold and record.last and record.expiry and record.granted
+    if not (record.hold and record.last_token and record.expiry and record.granted
       and string.find(stored, '^{{MAGIC}} [-+] [%x-]+ %d+ %d+ %d+ [%x-]+ %w'))
     then
       fail_as_foreign(key)
     end
 
     if extras ~= '{{NO_EXTRAS}}' then
-      record.tombs = tonumber(string.match(extras, 't(%d+)') or 0)
+      record.tombstones_until = tonumber(string.match(extras, 't(%d+)') or 0)
 
       local head, tail, count, waiting_limit, limited_waiters =
         string.match(extras, 'q(%d+)%.(%d+)%.(%d+)%.(%d+)%.(%d+)')
       if head then
-        record.head, record.tail, record.count = tonumber(head), tonumber(tail), tonumber(count)
-        record.waiting_limit, record.waiting_finite =
+        record.head, record.tail, record.waiter_count = tonumber(head), tonumber(tail), tonumber(count)
+        record.waiter_limit, record.limited_waiters =
           tonumber(waiting_limit), tonumber(limited_waiters)
       end
 
       local permits, limit, limited_leases, latest_expiry =
         string.match(extras, 's(%d+)%.(%d+)%.(%d+)%.(%d+)')
       if permits then
-        record.used, record.limit, record.finite, record.latest =
+        record.held_permits, record.shared_limit, record.limited_leases, record.shared_until =
           tonumber(permits), tonumber(limit), tonumber(limited_leases), tonumber(latest_expiry)
       end
     end
@@ -117,10 +117,10 @@ end
 -- Returns the record's Redis TTL, and whether it is a short one. That TTL only collects garbage:
 -- it never ends before a lease does.
 local function record_ttl_ms(record)
-  local needed_until = math.max(record.expiry, record.latest, now_us)
+  local needed_until = math.max(record.expiry, record.shared_until, now_us)
 
   -- The format lets a script pass such a record to the next holder without renewing its TTL.
-  if record.count > 0 or (record.expiry > now_us and record.hold ~= '{{HOLD_RELEASED}}') then
+  if record.waiter_count > 0 or (record.expiry > now_us and record.hold ~= '{{HOLD_RELEASED}}') then
     return string.format('%d', math.max(
       {{long_ttl_ms}},
       math.ceil((needed_until - now_us) / 1000) + {{RECORD_MARGIN_MS}}))
@@ -128,44 +128,44 @@ local function record_ttl_ms(record)
 
   -- An idle record stays only to reject delayed duplicates of its requests. But the format does
   -- not require a reader to use the floor, so a token also stays until the clock passes it.
-  needed_until = math.max(needed_until, math.min(record.last, now_us + {{long_ttl_ms}} * 1000))
+  needed_until = math.max(needed_until, math.min(record.last_token, now_us + {{long_ttl_ms}} * 1000))
   return string.format('%d', math.max(
     math.ceil((needed_until - now_us) / 1000) + {{idle_ttl_ms}},
-    math.ceil((record.tombs - now_us) / 1000))), true
+    math.ceil((record.tombstones_until - now_us) / 1000))), true
 end
 
 -- The token floor is at least the last token of every record that has been deleted. Tokens come
 -- from the clock, and the floor keeps them increasing when the clock steps back.
 local function read_floor()
-  return tonumber(checked_read(FLOOR, 'GET', FLOOR) or '') or 0
+  return tonumber(checked_read(FLOOR_KEY, 'GET', FLOOR_KEY) or '') or 0
 end
 
 local function save_record(record)
   local extras = ''
   local ttl_ms, has_short_ttl = record_ttl_ms(record)
 
-  if record.tombs > now_us then extras = string.format('t%d', record.tombs) end
-  if record.count > 0 then
+  if record.tombstones_until > now_us then extras = string.format('t%d', record.tombstones_until) end
+  if record.waiter_count > 0 then
     redis.call('PEXPIRE', record.key .. ':w', ttl_ms)
     extras = extras .. string.format('q%d.%d.%d.%d.%d',
-      record.head, record.tail, record.count, record.waiting_limit, record.waiting_finite)
+      record.head, record.tail, record.waiter_count, record.waiter_limit, record.limited_waiters)
   end
-  if record.used > 0 then
+  if record.held_permits > 0 then
     keep_in_use(record.key .. ':s', ttl_ms)
     keep_in_use(record.key .. ':x', ttl_ms)
     extras = extras .. string.format('s%d.%d.%d.%d',
-      record.used, record.limit, record.finite, record.latest)
+      record.held_permits, record.shared_limit, record.limited_leases, record.shared_until)
   end
 
   local flag = '{{HAS_EXTRAS}}'
   if extras == '' then flag, extras = '{{NO_EXTRAS}}', '{{NO_EXTRAS}}' end
-  local is_pinned = {{pinned}} and math.max(record.expiry, record.latest) > now_us
+  local is_pinned = {{pinned}} and math.max(record.expiry, record.shared_until) > now_us
 
   -- The record may soon expire or be evicted, so the floor must cover its token first. A pinned
   -- floor is always written, since it may have a TTL from before the eviction policy changed.
-  if {{pinned}} or (has_short_ttl and record.last > read_floor()) then
-    redis.call('SET', FLOOR,
-      string.format('%016d', math.max(record.last, read_floor())){{xx_option}}{{ttl_option}})
+  if {{pinned}} or (has_short_ttl and record.last_token > read_floor()) then
+    redis.call('SET', FLOOR_KEY,
+      string.format('%016d', math.max(record.last_token, read_floor())){{xx_option}}{{ttl_option}})
   end
 
   -- The format lets a script overwrite a record with a grant time in place, so that the next
@@ -173,8 +173,8 @@ local function save_record(record)
   if record.expiry <= now_us then record.granted = 0 end
 
   local text = string.format('{{MAGIC}} %s %s %016d %016d %016d %s%s %s %s %s',
-    flag, record.epoch_id, record.last, record.expiry, record.granted,
-    record.gone, record.id, record.hold, extras, record.holder)
+    flag, record.epoch_id, record.last_token, record.expiry, record.granted,
+    record.released_ids, record.id, record.hold, extras, record.holder)
   if is_pinned then
     redis.call('SET', record.key, text)
   else
@@ -189,13 +189,13 @@ end
 
 -- Adds an id to the `released` column, which drops the oldest. That is cheaper than a tombstone.
 local function remember_released(record, id)
-  record.gone = string.sub(record.gone, {{SHORT_ID_LEN}} + 1) .. string.sub(id, 1, {{SHORT_ID_LEN}})
+  record.released_ids = string.sub(record.released_ids, {{SHORT_ID_LEN}} + 1) .. string.sub(id, 1, {{SHORT_ID_LEN}})
   record.dirty = true
 end
 
 -- Whether the id is one of the last few that were released.
 local function was_released(record, id)
-  if string.find(record.gone, string.sub(id, 1, {{SHORT_ID_LEN}}), 1, true) then return true end
+  if string.find(record.released_ids, string.sub(id, 1, {{SHORT_ID_LEN}}), 1, true) then return true end
   return record.id == id
     and (record.expiry == 0 or (record.hold == '{{HOLD_RELEASED}}' and record.expiry <= now_us))
 end
@@ -207,7 +207,7 @@ end
 --   late <id>     the lease was reclaimed too late (see `late.lua`)
 --   <channel>     the ticket for all waiters of one process (see `queue.lua`)
 local function has_tombstone(record, member)
-  local expiry = record.tombs > now_us and redis.call('ZSCORE', record.key .. ':t', member)
+  local expiry = record.tombstones_until > now_us and redis.call('ZSCORE', record.key .. ':t', member)
   return expiry and tonumber(expiry) > now_us
 end
 
@@ -226,7 +226,7 @@ local function add_tombstones(record, members, expiry)
   end
 
   -- Another client may use a longer tombstone TTL.
-  record.tombs = math.max(record.tombs, expiry)
-  redis.call('PEXPIRE', key, string.format('%d', math.ceil((record.tombs - now_us) / 1000)))
+  record.tombstones_until = math.max(record.tombstones_until, expiry)
+  redis.call('PEXPIRE', key, string.format('%d', math.ceil((record.tombstones_until - now_us) / 1000)))
   record.dirty = true
 end

@@ -52,7 +52,7 @@ then
             and ({{cluster}} and 0 or 1)
           or redis.pcall('PUBSUB', 'NUMSUB', channel)[2]
 
-        -- As `serve` and `publish`: a waiter of another process gets only an offer.
+        -- As `serve_waiters` and `publish`: a waiter of another process gets only an offer.
         if receivers ~= 0 then
           local message =
             'grant ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. ARGV[2] .. key

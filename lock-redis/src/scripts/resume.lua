@@ -66,5 +66,5 @@ local token = next_token({ record }, epoch_id)
 add_tombstones(record, { old_id })
 grant(record, request, token)
 
-if record.count > 0 and record.expiry < old_lease.expiry then wake_first_waiter(record) end
+if record.waiter_count > 0 and record.expiry < old_lease.expiry then wake_first_waiter(record) end
 return save_and_reply({ {{ACQUIRE_GRANTED}}, now, string.format('%d', token), request.ttl })

@@ -14,30 +14,30 @@ local record = load_record(KEYS[1])
 remove_expired(record)
 
 local only_token = tonumber(ARGV[4])
-local latest_expiry = math.max(record.expiry, record.latest, now_us)
+local latest_expiry = math.max(record.expiry, record.shared_until, now_us)
 local ids = {}
 
-if has_exclusive_lease(record) and (only_token or record.last) == record.last then
+if has_exclusive_lease(record) and (only_token or record.last_token) == record.last_token then
   ids[1] = record.id
   -- A lease that was released during its minimum hold must still count as released.
   if record.hold == '{{HOLD_RELEASED}}' then remember_released(record, record.id) end
   record.id, record.expiry, record.hold = NO_ID, 0, '0'
   -- In the format `lh1`, a reclaim need not read the tombstone, but must yield to a greater token.
-  record.last = record.last + 1
-elseif record.used > 0 and only_token then
+  record.last_token = record.last_token + 1
+elseif record.held_permits > 0 and only_token then
   for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, -1)) do
     if (read_shared(record, id) or {}).token == only_token then
       local lease = find_lease(record, id)
       ids[1], latest_expiry = id, lease.expiry
       remove_shared(record, id, lease)
-      if record.used > 0 then update_latest_expiry(record) end
+      if record.held_permits > 0 then update_shared_until(record) end
       break
     end
   end
-elseif record.used > 0 then
+elseif record.held_permits > 0 then
   ids = redis.call('ZRANGE', record.key .. ':x', 0, -1)
   redis.call('DEL', record.key .. ':s', record.key .. ':x')
-  record.used, record.limit, record.finite, record.latest = 0, 0, 0, 0
+  record.held_permits, record.shared_limit, record.limited_leases, record.shared_until = 0, 0, 0, 0
 end
 
 if #ids > 0 then

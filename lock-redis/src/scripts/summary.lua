@@ -10,18 +10,18 @@
 local reply = { now }
 for i, key in ipairs(KEYS) do
   -- In a Cluster, each slot has its own floor.
-  FLOOR = ARGV[#KEYS + i] or FLOOR
+  FLOOR_KEY = ARGV[#KEYS + i] or FLOOR_KEY
 
   local ok, summary = pcall(function()
     -- The totals include expired leases and waiters until those are removed.
     local record = load_record(key)
     remove_expired(record)
-    if record.count > 0 and record.finite == 0 and record.waiting_finite > 0 then
-      refresh_waiting_limit(record)
+    if record.waiter_count > 0 and record.limited_leases == 0 and record.limited_waiters > 0 then
+      refresh_waiter_limit(record)
     end
     if record.dirty then save_record(record) end
 
-    if not has_exclusive_lease(record) and record.used == 0 and record.count == 0 then
+    if not has_exclusive_lease(record) and record.held_permits == 0 and record.waiter_count == 0 then
       return {{SUMMARY_NONE}}
     end
 
@@ -30,10 +30,10 @@ for i, key in ipairs(KEYS) do
       lease = describe(find_lease(record, record.id), record.holder)
     end
 
-    local limit = record.finite > 0 and record.limit
-      or record.count > 0 and record.waiting_finite > 0 and record.waiting_limit
+    local limit = record.limited_leases > 0 and record.shared_limit
+      or record.waiter_count > 0 and record.limited_waiters > 0 and record.waiter_limit
       or 0
-    return { lease, record.used, limit, record.count }
+    return { lease, record.held_permits, limit, record.waiter_count }
   end)
 
   if not ok and type(summary) == 'table' then summary = summary.err end

@@ -9,7 +9,7 @@
 local swept_count = 0
 for i, key in ipairs(KEYS) do
   -- In a Cluster, each slot has its own floor.
-  FLOOR = ARGV[#KEYS + i] or FLOOR
+  FLOOR_KEY = ARGV[#KEYS + i] or FLOOR_KEY
 
   -- A foreign value raises an error, and is skipped.
   pcall(function()

@@ -7,7 +7,7 @@
 -- copies of it, and bring them to the new epoch.
 
 -- A string: `<epoch id> <start> <closed until, or 0 if open>`, in a Cluster followed by the time of
--- the write. An operator may set it to `open`. Other scripts know this key as `LIFE`.
+-- the write. An operator may set it to `open`. Other scripts know this key as `EPOCH_KEY`.
 local epoch_key = KEYS[1]
 -- A sorted set of processes, scored by the time until which they may hold leases.
 local registry_key = KEYS[2]
@@ -31,25 +31,25 @@ local caller = {
   -- After such a move, these may follow:
   --   as <epoch id>    it knew the epoch under this id, so it may be a different epoch
   --   after <flushes>  the server's flush count at its last heartbeat
-  knows = ARGV[2],
+  known_epoch = ARGV[2],
   name = ARGV[3],
   -- The expiry of its entry, if this call may shorten that entry.
   registered_until = ARGV[4],
   -- How long it may hold leases, if the epoch is open and the server has no replicas.
-  holds_for = ARGV[5],
+  standalone_entry_ttl = ARGV[5],
   -- The same in all other cases, where an old primary may keep serving it.
-  holds_for_elsewhere = ARGV[6],
+  full_entry_ttl = ARGV[6],
   -- The minimum duration of a quarantine.
-  least_quarantine = ARGV[7],
+  min_quarantine = ARGV[7],
   -- The latest time that it has seen on any server's clock.
   latest_time = ARGV[8],
   -- Whether it wants a copy of the registry:
   --   empty     no
   --   all       yes
   --   a number  yes, but a summary will do if there are more entries than that
-  reads = ARGV[9],
+  read_limit = ARGV[9],
   -- The head of its manifest from `<number>` on, or empty if it does not use manifests.
-  manifest = ARGV[10],
+  manifest_tail = ARGV[10],
   -- The `<setup>` for that head, if the server has no replicas and if it has some.
   setup = ARGV[11],
   setup_with_replicas = ARGV[12],
@@ -60,24 +60,24 @@ local caller = {
   -- A line `<time to keep> <lease id>` for each revocation that it reports.
   revocations = ARGV[15],
   -- `<epoch> <time>` of its copy of the whole registry, or empty if it has none.
-  copy_from = ARGV[16],
+  copy_origin = ARGV[16],
   -- What it remembers of a large fleet (see `fleet.lua`).
-  fleet = ARGV[17],
+  fleet_summary = ARGV[17],
   -- How long its assignment to reclaim for absent processes would last (see `absent.lua`).
-  assignment_lasts = ARGV[18],
+  assignment_ttl = ARGV[18],
   -- Whether that work has made progress since its last call.
   has_progressed = ARGV[19] == '1',
   -- How many replicas a promoted server needs to begin its epoch; 0 if a majority names it primary.
   needed_replicas = tonumber(ARGV[20]),
   -- Since when all replicas that the Sentinels know, including the old primary, have been following
   -- this server. Nil if that is unknown.
-  followed = tonumber(ARGV[21]),
+  followed_since = tonumber(ARGV[21]),
   -- Whether its Sentinels have failed over since it last saw an open epoch.
   has_failed_over = ARGV[22] == '1',
   -- Empty, or `<how long ago its copy of the registry was read> <the registry's lag then>`.
   copy_age = ARGV[23],
   -- The start of the names of the channels for registry entries (see `listeners.lua`).
-  channels = ARGV[24],
+  channel_prefix = ARGV[24],
   -- The TTL of its entry so far. A longer one is published there.
   previous_ttl = tonumber(ARGV[25]),
   -- Whether the new pieces of its manifest must be published too.
@@ -86,25 +86,25 @@ local caller = {
   only_queries = ARGV[27] == '1',
   -- The index of the removed entries that it has seen, which are the last `ARGV[28]` entries of its
   -- copy of the registry.
-  first_removal = #ARGV + 1 - 3 * ARGV[28],
+  removals_index = #ARGV + 1 - 3 * ARGV[28],
   -- The manifest pieces that it uploads, by process and number. `ARGV[29]` is their count, and each
   -- has three arguments: process, number and text.
   pieces = {},
   -- The index at which its copy of the registry begins. Each entry has three arguments: process,
   -- the entry's TTL, and manifest head. The TTL is negative if the entry has expired since it was
   -- read.
-  first_remembered = 30 + 3 * ARGV[29],
+  copy_index = 30 + 3 * ARGV[29],
 }
 
-for i = 30, caller.first_remembered - 1, 3 do
+for i = 30, caller.copy_index - 1, 3 do
   local process, number, text = ARGV[i], tonumber(ARGV[i + 1]), ARGV[i + 2]
   caller.pieces[process] = caller.pieces[process] or {}
   caller.pieces[process][number] = text
 end
 
 do
-  local knows, flushes = string.match(caller.knows, '^(.+) after (%d+)$')
-  caller.knows, caller.flushes = knows or caller.knows, tonumber(flushes or '')
+  local knows, flushes = string.match(caller.known_epoch, '^(.+) after (%d+)$')
+  caller.known_epoch, caller.flushes = knows or caller.known_epoch, tonumber(flushes or '')
 end
 
 -- What the steps learn from `INFO`.

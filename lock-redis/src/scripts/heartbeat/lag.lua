@@ -42,7 +42,7 @@ local function load_lag(start)
 end
 
 -- Records a registry that was current at the time `seen`, when it had a lag of `earlier_lag`.
-local function note_registry(seen, earlier_lag)
+local function record_registry(seen, earlier_lag)
   -- It may come from an old primary, from a clock that was ahead, or from this epoch itself.
   local time = math.min(seen, tonumber(epoch_start)) - earlier_lag
   -- If it was current while this server was running, the data was lost at an unknown later time.
@@ -61,12 +61,12 @@ end
 local function begin_lag(seen, earlier_lag)
   -- The time of a promotion is unknown, and so is that of a hidden restart.
   server_start, newest_registry = not server.may_be_successor and read_start_time() or 0, 0
-  note_registry(seen, earlier_lag)
+  record_registry(seen, earlier_lag)
 end
 
-local function note_copy_age()
+local function record_copy_age()
   local age, copy_lag = string.match(caller.copy_age, '^(%d+) (%d+)$')
-  if age then note_registry(now_us - age, tonumber(copy_lag)) end
+  if age then record_registry(now_us - age, tonumber(copy_lag)) end
 end
 
 -- When an entry with this stored expiry ends.

@@ -13,7 +13,7 @@ end
 -- The last channel that has enough subscribers, or the first one if they can't be counted.
 local function pick_channel()
   local channels = {}
-  for number = 0, {{LAST_ENTRY_CHANNEL}} do channels[number + 1] = caller.channels .. number end
+  for number = 0, {{LAST_ENTRY_CHANNEL}} do channels[number + 1] = caller.channel_prefix .. number end
 
   local counts = call_if_allowed('PUBSUB', 'NUMSUB', unpack(channels))
   for i = #channels, 2, -1 do
@@ -23,12 +23,12 @@ local function pick_channel()
 end
 
 local function publish_change(channel, kind, expiry, manifest, uploads)
-  local first = manifest.last + 1
+  local first = manifest.last_piece + 1
   while uploads[first - 1] do first = first - 1 end
 
   local parts = { string.format('%s %s %d %d\n%s\n%s',
     kind, epoch_start, expiry - now_us, first, caller.name, manifest.text) }
-  for number = first, manifest.last do parts[#parts + 1] = uploads[number] end
+  for number = first, manifest.last_piece do parts[#parts + 1] = uploads[number] end
   call_if_allowed('PUBLISH', channel, table.concat(parts, '\n') .. '\n')
 end
 
@@ -44,8 +44,8 @@ local function publish_entry(old_expiry, expiry, entry_ttl, manifest)
     end
   elseif old_expiry > 0 then
     -- A process that signs off does not return to correct an outdated copy, so all must know.
-    local has_signed_off = caller.holds_for_elsewhere == '0'
-    publish_change(has_signed_off and caller.channels .. 0 or pick_channel(),
+    local has_signed_off = caller.full_entry_ttl == '0'
+    publish_change(has_signed_off and caller.channel_prefix .. 0 or pick_channel(),
       'left', math.max(old_expiry, now_us), manifest, uploads)
   end
 end

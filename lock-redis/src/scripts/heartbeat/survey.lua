@@ -18,7 +18,7 @@ local SAMPLE_SIZE = 5
 
 -- Takes a flat array of processes and their expiries, and reads nothing else.
 local function list_awaited(entries)
-  local survey = { count = #entries / 2, names = {}, ends = tonumber(entries[#entries] or 0) }
+  local survey = { count = #entries / 2, names = {}, wait_end = tonumber(entries[#entries] or 0) }
   for i = 1, #entries, 2 do survey.names[#survey.names + 1] = entries[i] end
   return survey
 end
@@ -27,22 +27,22 @@ end
 local function examine_all(entries, own_manifest, assignment)
   local survey = {
     names = {},
-    ends = 0,
+    wait_end = 0,
     extend_from = unknown_process_deadline(own_manifest),
     incomplete = {},
   }
   -- A caller that has just returned gets the time to upload its pieces, even after the limit.
-  local is_uploading = caller.first_remembered < caller.first_removal or next(caller.pieces)
+  local is_uploading = caller.copy_index < caller.removals_index or next(caller.pieces)
 
   for i = 1, #entries, 2 do
     local process = entries[i]
-    local absent = examine(process, entries[i + 1], assignment, is_uploading)
+    local absent = examine_absent(process, entries[i + 1], assignment, is_uploading)
 
-    if absent.ends > now_us or absent.manifest or absent.last_piece then
+    if absent.wait_end > now_us or absent.manifest or absent.last_piece then
       survey.names[#survey.names + 1] = process
-      survey.ends = math.max(survey.ends, absent.ends)
+      survey.wait_end = math.max(survey.wait_end, absent.wait_end)
       survey.extend_from =
-        survey.extend_from and absent.deadline and math.max(survey.extend_from, absent.deadline)
+        survey.extend_from and absent.old_primary_until and math.max(survey.extend_from, absent.old_primary_until)
     end
 
     if absent.last_piece then
@@ -50,7 +50,7 @@ local function examine_all(entries, own_manifest, assignment)
     end
 
     if absent.manifest then
-      survey.due = math.min(survey.due or absent.due, absent.due)
+      survey.reclaim_from = math.min(survey.reclaim_from or absent.reclaim_from, absent.reclaim_from)
       if assignment.is_available then offer_reclaim(process, absent, own_manifest) end
     end
   end
@@ -61,10 +61,10 @@ local function examine_all(entries, own_manifest, assignment)
 end
 
 local function store_survey(survey)
-  local valid_until = survey.due and now_us + {{renewal_pause}}
-    or math.min(now_us + {{renewal_pause}}, survey.ends)
+  local valid_until = survey.reclaim_from and now_us + {{renewal_pause}}
+    or math.min(now_us + {{renewal_pause}}, survey.wait_end)
   local head = string.format('%s %d %d %d %d %d', epoch_start, valid_until, survey.count,
-    survey.ends, survey.extend_from or 0, survey.due or 0)
+    survey.wait_end, survey.extend_from or 0, survey.reclaim_from or 0)
   local lines = table.concat(survey.incomplete, '\n')
   redis.call('HSET', manifests_key, 'extends', head .. '\n' .. lines)
 end
@@ -86,7 +86,7 @@ local function load_survey(sample, assignment)
 
   local survey = list_awaited(sample)
   survey.count = tonumber(count)
-  survey.ends = tonumber(ends)
+  survey.wait_end = tonumber(ends)
   survey.extend_from = extend_from ~= '0' and tonumber(extend_from)
   return survey
 end

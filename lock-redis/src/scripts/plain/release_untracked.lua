@@ -9,7 +9,7 @@ end
 local channel = table.remove(ARGV, 4)
 local key, id = KEYS[1], string.sub(ARGV[1], 1, {{ID_LEN}})
 local tombstone_key = companion_prefix(key) .. ':gone:' .. id
-local ban_margin_ms = to_ms({{published_ahead}} + {{tombstone_ttl}})
+local ban_margin_ms = to_ms({{max_prepublished_ttl}} + {{tombstone_ttl}})
 
 -- The tombstone makes reclaims fail. If it outlasts its usual TTL, an earlier attempt has ended the
 -- lease, or a minimum hold is left.

@@ -29,13 +29,13 @@ redis.call('GET', tombstone_key)
 -- The holder may miss the message. A greater token makes reclaims fail for as long as it may
 -- consider the lease valid, or its manifest may list it.
 local remaining_ms = math.max(redis.call('PTTL', key), 0)
-store_token(key, string.format('%016d', token + 1), remaining_ms + to_ms({{published_ahead}}))
+store_token(key, string.format('%016d', token + 1), remaining_ms + to_ms({{max_prepublished_ttl}}))
 redis.call('DEL', key)
 
 -- The next lease replaces that token, so the tombstone has to last as long. The state doubles as
 -- its value: only a lease that was released into its minimum hold counts as released.
 redis.call('SET', tombstone_key, state,
-  'PX', remaining_ms + to_ms({{published_ahead}} + {{tombstone_ttl}}))
+  'PX', remaining_ms + to_ms({{max_prepublished_ttl}} + {{tombstone_ttl}}))
 
 announce_revocation(ARGV[3], id)
 return { remaining_ms * 1000, id }

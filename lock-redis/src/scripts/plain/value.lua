@@ -35,7 +35,7 @@ end
 -- The token floor (see `record.lua`), as a string that is empty if there is none.
 local cached_floor = nil
 local function read_floor()
-  cached_floor = cached_floor or redis.call('GET', FLOOR) or ''
+  cached_floor = cached_floor or redis.call('GET', FLOOR_KEY) or ''
   return cached_floor
 end
 
@@ -43,7 +43,7 @@ end
 local function store_token(key, token, ttl_ms)
   if read_floor() < token then
     cached_floor = token
-    redis.call('SET', FLOOR, token{{xx_option}}{{ttl_option}})
+    redis.call('SET', FLOOR_KEY, token{{xx_option}}{{ttl_option}})
   end
 
   -- The format does not require a reader to use the floor, so a token that is ahead of the clock
