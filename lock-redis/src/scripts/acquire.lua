@@ -1,16 +1,19 @@
 -- Acquires one lease on all of the keys or on none, or joins the queue of a single key.
 --
+-- The numbered steps run in order, and the first one that can decide the request replies.
+--
 -- Keys:
---   1..n  the records
+--   1..n  the records of the lock keys (see `record.lua`)
 -- Arguments (`group.lua` passes only the first four):
 --   1  the claim: `<id> <minimum hold> - <holder>`
 --   2  the TTL
 --   3  the start of a new record: `lh1 - <epoch id>`
---   4  empty to try once, or `<ticket TTL> <channel>` to wait (see `queue.lua`). A ticket TTL
---      of 0 marks a waiter's last call, which `group.lua` never gets.
+--   4  empty to try once, or `<ticket TTL> <channel>` to wait. The waiter stays queued for that
+--      TTL, and its process listens on the channel. A TTL of 0 marks the last call of a waiter
+--      at its deadline, which takes a lease that was granted meanwhile, or leaves the queue.
 --   5  the mode: `x` for exclusive, or `s<permits>.<limit>`
---   6  the quarantine (see `epoch.lua`)
---   7  optional: the TTL of the ticket for all waiters of this process
+--   6  the quarantine: a time while the server grants nothing after a data loss (see `epoch.lua`)
+--   7  optional: the TTL of the ticket that keeps all waiters of this process queued
 -- Replies:
 --   {ACQUIRE_GRANTED, now, token, TTL}
 --   {ACQUIRE_HELD, now, reason, retry after, granted, holders...}
@@ -19,19 +22,33 @@
 --   {ACQUIRE_ID_REUSED}
 --   {ACQUIRE_LIMIT_MISMATCH, the limit in use}
 --   {ACQUIRE_WRONG_EPOCH}
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua       now
+--   record.lua      now_us, load_record, save_record
+--   tombstones.lua  is_retired, add_tombstones
+--   shared.lua      remove_expired
+--   lease.lua       next_expiry, is_compatible, next_token, grant, find_lease, renew_lease,
+--                   is_given_up, append_holders
+--   queue.lua       has_live_ticket, find_waiter, dequeue, renew_ticket, enqueue,
+--                   refresh_waiter_limit
+--   handoff.lua     serve_waiters
+--   epoch.lua       grant_blocker, ensure_floor, enter_epoch
 
 local request = { ttl = tonumber(ARGV[2]), epoch_id = string.sub(ARGV[3], {{first epoch}}) }
 request.id, request.hold, request.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
 local permits, limit = string.match(ARGV[5] or '{{MODE_EXCLUSIVE}}', '^s(%d+)%.(%d+)$')
 request.permits, request.limit = tonumber(permits), tonumber(limit)
 local ticket_ttl, channel = string.match(ARGV[4], '^(%d+) (%S+)$')
+local may_wait, is_last_call = ticket_ttl ~= nil, ticket_ttl == '0'
+local quarantine = ARGV[6] or ''
 
 -- Load all records first, so that a foreign one fails the script before it changes anything.
 local records = {}
 for i, key in ipairs(KEYS) do records[i] = load_record(key) end
 for _, record in ipairs(records) do remove_expired(record) end
 
--- Renew the ticket of the whole process.
+-- The ticket of the whole process is stored among the tombstones (see `has_live_ticket`).
 if ARGV[7] then add_tombstones(records[1], { channel }, now_us + ARGV[7]) end
 
 local function save_and_reply(reply)
@@ -57,16 +74,18 @@ local function reply_contended(record, reply, waiters_ahead)
   return save_and_reply(append_holders(record, reply))
 end
 
--- The id may hold the lease already: the client retries after a lost reply, and to accept an offer.
--- A true retry finds the same mode and token on every key. Anything else is a reused id.
+-- 1. The id may hold the lease already: the client retries after a lost reply, and to accept an
+-- offer. A retry finds the same mode and token on every key. Anything else is a reused id.
 local keys_held = 0
 local existing_lease, released_record = nil, nil
 for _, record in ipairs(records) do
   local lease = find_lease(record, request.id)
   if lease then
-    if not has_same_mode(lease) or (existing_lease and existing_lease.token ~= lease.token) then
+    local has_other_token = existing_lease and existing_lease.token ~= lease.token
+    if has_other_token or not has_same_mode(lease) then
       return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
     end
+
     keys_held, existing_lease = keys_held + 1, lease
     if is_given_up(record, request.id, lease) then released_record = released_record or record end
   elseif is_retired(record, request.id) then
@@ -77,16 +96,15 @@ end
 if keys_held == #records then
   -- Only the minimum hold is left of the lease, and its id can't be granted again.
   if released_record then
-    if ticket_ttl then return save_and_reply({ {{ACQUIRE_ID_REUSED}} }) end
+    if may_wait then return save_and_reply({ {{ACQUIRE_ID_REUSED}} }) end
     return reply_contended(released_record, { {{ACQUIRE_HELD}}, now }, released_record.waiter_count)
   end
 
-  -- A retry extends the lease. During a quarantine an old primary may still be serving, and it
-  -- would grant the key at the old expiry.
-  if tonumber(ARGV[6] or '') then
-    return save_and_reply({
-      {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, math.max(ARGV[6] - now_us, {{MIN_RETRY_DELAY}}),
-    })
+  -- A retry extends the lease, which is unsafe during a quarantine: an old primary may still be
+  -- serving, and would grant the key at the old expiry.
+  if tonumber(quarantine) then
+    local retry_after = math.max(quarantine - now_us, {{MIN_RETRY_DELAY}})
+    return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, retry_after })
   end
 
   local shortest_ttl = math.huge
@@ -99,13 +117,16 @@ elseif keys_held > 0 then
   return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
 end
 
--- All holders and waiters of a semaphore must agree on its limit.
+-- 2. All holders and waiters of a semaphore must agree on its limit. This returns the limit in use,
+-- if the request has another one.
 local function conflicting_limit(record)
-  local has_limit = request.permits and request.limit > 0
-  if has_limit and record.limited_leases > 0 and record.shared_limit ~= request.limit then return record.shared_limit end
-  if has_limit and record.waiter_count > 0 and record.limited_waiters > 0
-    and record.waiter_limit ~= request.limit
-  then
+  if not request.permits or request.limit == 0 then return nil end
+
+  if record.limited_leases > 0 and record.shared_limit ~= request.limit then
+    return record.shared_limit
+  end
+  local waiters_have_limit = record.waiter_count > 0 and record.limited_waiters > 0
+  if waiters_have_limit and record.waiter_limit ~= request.limit then
     return record.waiter_limit
   end
 end
@@ -118,25 +139,25 @@ for _, record in ipairs(records) do
   end
 end
 
--- Only an open epoch grants or queues. In any other, a key may only look free because its lease
--- was lost.
-local blocker = grant_blocker(records, request.epoch_id, ARGV[6] or '')
-if blocker == 'EPOCH' or not (blocker or ensure_floor(request.epoch_id)) then
+-- 3. Only an open epoch grants or queues. In any other, a key may only look free because its lease
+-- was lost. A missing floor reveals a flush, which the client has yet to learn of.
+local blocker, quarantine_end = grant_blocker(records, request.epoch_id, quarantine)
+if blocker == 'wrong epoch' or (not blocker and not ensure_floor(request.epoch_id)) then
   return save_and_reply({ {{ACQUIRE_WRONG_EPOCH}} })
 end
-if blocker then
+if blocker == 'quarantine' then
   for _, record in ipairs(records) do
     if not is_compatible(record, request) then
       return reply_contended(record, { {{ACQUIRE_HELD}}, now }, 0)
     end
   end
-  return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, blocker - now_us })
+  return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, quarantine_end - now_us })
 end
 for _, record in ipairs(records) do enter_epoch(record, request.epoch_id) end
 
--- A last call that found no lease above leaves the queue and retires its id, in one step.
+-- 4. A last call that has found no lease leaves the queue, and its id is never granted.
 local first_record = records[1]
-if ticket_ttl == '0' then
+if is_last_call then
   local waiter = find_waiter(first_record, request.id)
   if waiter then
     dequeue(first_record, waiter)
@@ -146,7 +167,7 @@ if ticket_ttl == '0' then
   return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
 end
 
--- A request that is already queued keeps its position. Only requests for one key are queued.
+-- 5. A request that is already queued keeps its position. Only requests for one key are queued.
 local position = nil
 for _, record in ipairs(records) do
   local waiter = find_waiter(record, request.id)
@@ -155,8 +176,8 @@ for _, record in ipairs(records) do
       return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
     end
 
-    if ticket_ttl then renew_ticket(record, waiter, ticket_ttl) end
-    if ticket_ttl or has_live_ticket(record, waiter) then
+    if may_wait then renew_ticket(record, waiter, ticket_ttl) end
+    if may_wait or has_live_ticket(record, waiter) then
       position = waiter.position
     else
       dequeue(record, waiter)
@@ -164,17 +185,19 @@ for _, record in ipairs(records) do
   end
 end
 
--- A lease may have expired since the last script ran. Waiters come first, which may include us.
+-- 6. A lease may have expired since the last script ran, so serve the queue, which may include this
+-- request.
+local was_queued = position ~= nil
 for _, record in ipairs(records) do
   if record.waiter_count > 0 then
-    local token, ttl = serve_waiters(record, request.epoch_id, channel, position and request.id)
+    local token, ttl = serve_waiters(record, request.epoch_id, channel, was_queued and request.id)
     if token then return reply_granted(token, ttl) end
   end
 end
 
--- A new request must not overtake a waiter, even if it is compatible with the holders.
-local was_queued = position
-if not position then
+-- 7. Grant a new request, or queue it. It must not overtake a waiter, even if it is compatible with
+-- the holders.
+if not was_queued then
   local contended_record = nil
   for _, record in ipairs(records) do
     if record.waiter_count > 0 or not is_compatible(record, request) then
@@ -189,24 +212,23 @@ if not position then
     return reply_granted(token, request.ttl)
   end
 
-  if not ticket_ttl then
-    return reply_contended(contended_record, { {{ACQUIRE_HELD}}, now }, contended_record.waiter_count)
+  if not may_wait then
+    local waiters_ahead = contended_record.waiter_count
+    return reply_contended(contended_record, { {{ACQUIRE_HELD}}, now }, waiters_ahead)
   end
   position = enqueue(first_record, request, ticket_ttl, channel)
 
-  -- All waiters ahead may be unreachable, and then it is our turn already.
+  -- All waiters ahead may be unreachable, and then this request is next.
   if is_compatible(first_record, request) then
     local token = serve_waiters(first_record, request.epoch_id, channel, request.id)
     if token then return reply_granted(token, request.ttl) end
   end
 end
 
--- This is an upper bound, since the queue may have holes.
+-- 8. The request stays queued. The count is an upper bound, since the queue may have holes.
 local waiters_ahead = math.min(position - first_record.head, first_record.waiter_count - 1)
-if ticket_ttl then
-  return reply_contended(
-    first_record,
-    { was_queued and {{ACQUIRE_STILL_QUEUED}} or {{ACQUIRE_QUEUED}}, now, waiters_ahead },
-    waiters_ahead)
+if not may_wait then
+  return reply_contended(first_record, { {{ACQUIRE_HELD}}, now }, waiters_ahead)
 end
-return reply_contended(first_record, { {{ACQUIRE_HELD}}, now }, waiters_ahead)
+local outcome = was_queued and {{ACQUIRE_STILL_QUEUED}} or {{ACQUIRE_QUEUED}}
+return reply_contended(first_record, { outcome, now, waiters_ahead }, waiters_ahead)

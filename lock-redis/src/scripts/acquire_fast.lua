@@ -1,81 +1,93 @@
 -- The fast path for an exclusive request on a key that another id holds exclusively. It rejects a
--- try or queues a waiter without parsing the record. Other cases fall through to `acquire.lua`,
--- which has the same keys, arguments and replies.
+-- single attempt, or appends a waiter to the queue, without parsing the whole record. Other cases
+-- fall through to `acquire.lua`, which describes the keys, arguments and replies.
 --
--- This is part of `decide` in `group.lua`, which passes the record's text as `stored`.
+-- This is part of `decide` in `group.lua`, which passes the record's text as `stored`. See
+-- `record.lua` for its format: `{{expiry}}` expands to the first and last index of that column,
+-- and `{{first hold}}` to one index. Times have a fixed width, and are compared as strings.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua  now
 
 local call, sub, match, format = redis.call, string.sub, string.match, string.format
-local key = KEYS[1]
-local claim = ARGV[1]
-local expiry = stored and sub(stored, {{expiry}})
 
-if stored and expiry > now
-  and sub(stored, {{epoch}}) == sub(ARGV[3], {{first epoch}})
-  and sub(stored, 1, {{first flag - 1}}) == '{{MAGIC}} '
-then
+-- This runs once. Each `break` falls through to `acquire.lua`, before anything is written.
+repeat
+  if not stored then break end
+  local key, claim, ttl, ticket_and_channel = KEYS[1], ARGV[1], ARGV[2], ARGV[4]
+
+  local expiry = sub(stored, {{expiry}})
+  local is_held_in_this_epoch = expiry > now
+    and sub(stored, {{epoch}}) == sub(ARGV[3], {{first epoch}})
+    and sub(stored, 1, {{first flag - 1}}) == '{{MAGIC}} '
+  if not is_held_in_this_epoch then break end
+
+  -- A released lease may still block the key for its minimum hold. Its id then counts as released.
   local is_released = sub(stored, {{hold}}) == '{{HOLD_RELEASED}}'
   local released_ids =
     sub(stored, {{first released}}, is_released and {{last short_id}} or {{last released}})
 
   -- An id that the record knows is a retry or a reused id.
-  if sub(stored, {{id}}) ~= sub(claim, 1, {{ID_LEN}})
-    and not string.find(released_ids, sub(claim, 1, {{SHORT_ID_LEN}}), 1, true)
-  then
-    -- Capture only offsets. Matching to the end of the record would cost more than all the rest.
-    local extras_start, extras_end = match(stored, '^%w+ ()%S+() ', {{first hold}})
+  local id = sub(claim, 1, {{ID_LEN}})
+  if sub(stored, {{id}}) == id then break end
+  if string.find(released_ids, sub(id, 1, {{SHORT_ID_LEN}}), 1, true) then break end
 
-    if ARGV[4] ~= '' then
-      -- The extras must be empty, or end in a queue without a semaphore limit.
-      local tombstones = ''
-      local head, tail, count = '1', 0, 0
-      local parsed_end = extras_end
-      if string.byte(stored, extras_start) ~= {{NO_EXTRAS_BYTE}} then
-        tombstones, head, tail, count, parsed_end =
-          match(stored, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0()', extras_start)
-      end
+  -- The extras follow the hold, and the holder follows them. `()` captures an offset: matching to
+  -- the end of the record would cost more than all the rest.
+  local extras_start, extras_end = match(stored, '^%w+ ()%S+() ', {{first hold}})
+  local has_extras = string.byte(stored, extras_start) ~= {{NO_EXTRAS_BYTE}}
 
-      local queue = key .. ':w'
-      if parsed_end == extras_end
-        -- The queue needs no compaction.
-        and tail - head <= 2 * count + {{QUEUE_SLACK}}
-        -- A record with only a minimum hold has a short TTL, which `KEEPTTL` would keep.
-        and not (is_released and count == 0)
-        -- The id was not given up, and is not queued yet.
-        and not (tombstones ~= '' and call('ZSCORE', key .. ':t', sub(claim, 1, {{ID_LEN}})))
-        and not (count ~= 0 and call('HGET', queue, sub(claim, 1, {{ID_LEN}})))
-      then
-        -- As `enqueue` in `queue.lua`.
-        local position = format('%d', tail + 1)
-        local separator = string.find(ARGV[4], ' ', 1, true)
-        call('HSET', queue,
-          position, format('%016d', now + sub(ARGV[4], 1, separator)) .. ' ' .. now
-            .. sub(ARGV[4], separator) .. ' 0 0 ' .. ARGV[2] .. ' ' .. claim,
-          sub(claim, 1, {{ID_LEN}}), position)
-
-        -- A busy queue needs its TTL renewed only now and then. In a slow one, polls renew it.
-        if count == 0 or position % {{QUEUE_RENEWAL_STRIDE}} == 0 then
-          call('PEXPIRE', queue, '{{long_ttl_ms}}')
-        end
-
-        call('SET', key,
-          '{{MAGIC}} {{HAS_EXTRAS}} ' .. sub(stored, {{first epoch}}, extras_start - 1)
-            .. tombstones
-            .. 'q' .. head .. '.' .. position .. '.' .. format('%d', count + 1) .. '.0.0'
-            .. sub(stored, extras_end),
-          'KEEPTTL')
-
-        local waiters_ahead = math.min(position - head, count)
-        return {
-          {{ACQUIRE_QUEUED}}, now, waiters_ahead,
-          waiters_ahead > 0 and {{REASON_QUEUE}} or {{REASON_LEASE}},
-          expiry - now, sub(stored, {{granted}}), sub(stored, extras_end + 1),
-        }
-      end
-    elseif string.byte(stored, extras_start) == {{NO_EXTRAS_BYTE}} then
-      return {
-        {{ACQUIRE_HELD}}, now, {{REASON_LEASE}},
-        expiry - now, sub(stored, {{granted}}), sub(stored, extras_end + 1),
-      }
-    end
+  -- A single attempt is rejected.
+  if ticket_and_channel == '' then
+    if has_extras then break end
+    return {
+      {{ACQUIRE_HELD}}, now, {{REASON_LEASE}},
+      expiry - now, sub(stored, {{granted}}), sub(stored, extras_end + 1),
+    }
   end
-end
+
+  -- The only extras allowed are optional tombstones, followed by a queue without a semaphore limit.
+  local tombstones, head, tail, waiter_count, parsed_end = '', '1', 0, 0, extras_end
+  if has_extras then
+    tombstones, head, tail, waiter_count, parsed_end =
+      match(stored, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0()', extras_start)
+  end
+  if parsed_end ~= extras_end then break end
+
+  local needs_compaction = tail - head > 2 * waiter_count + {{QUEUE_SLACK}}
+  -- A record with only a minimum hold has a short Redis TTL, which `KEEPTTL` would keep.
+  local has_short_ttl = is_released and waiter_count == 0
+  if needs_compaction or has_short_ttl then break end
+
+  -- The id may have been given up, or be queued already.
+  local queue_key = key .. ':w'
+  if tombstones ~= '' and call('ZSCORE', key .. ':t', id) then break end
+  if waiter_count ~= 0 and call('HGET', queue_key, id) then break end
+
+  -- Append the waiter, in the format of `queue.lua`. An exclusive one has 0 permits and limit 0.
+  local position = format('%d', tail + 1)
+  local space = string.find(ticket_and_channel, ' ', 1, true)
+  local ticket_expiry = format('%016d', now + sub(ticket_and_channel, 1, space))
+  local channel = sub(ticket_and_channel, space + 1)
+  local waiter = ticket_expiry .. ' ' .. now .. ' ' .. channel .. ' 0 0 ' .. ttl .. ' ' .. claim
+  call('HSET', queue_key, position, waiter, id, position)
+
+  -- A busy queue needs its TTL renewed only now and then. In a slow one, polls renew it.
+  if waiter_count == 0 or position % {{QUEUE_RENEWAL_STRIDE}} == 0 then
+    call('PEXPIRE', queue_key, '{{long_ttl_ms}}')
+  end
+
+  -- Only the record's flag and the queue's totals change.
+  local new_record = '{{MAGIC}} {{HAS_EXTRAS}} ' .. sub(stored, {{first epoch}}, extras_start - 1)
+    .. tombstones
+    .. 'q' .. head .. '.' .. position .. '.' .. format('%d', waiter_count + 1) .. '.0.0'
+    .. sub(stored, extras_end)
+  call('SET', key, new_record, 'KEEPTTL')
+
+  local waiters_ahead = math.min(position - head, waiter_count)
+  return {
+    {{ACQUIRE_QUEUED}}, now, waiters_ahead,
+    waiters_ahead > 0 and {{REASON_QUEUE}} or {{REASON_LEASE}},
+    expiry - now, sub(stored, {{granted}}), sub(stored, extras_end + 1),
+  }
+until true

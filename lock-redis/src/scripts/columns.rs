@@ -1,55 +1,85 @@
-//! The positions of a record's fixed-width columns, which `record.lua` describes.
+//! Expands the placeholders for the fixed-width columns of a record, the Redis string that holds
+//! the state of a lock key. `record.lua` describes the columns:
 //!
-//! In a script, `{{expiry}}` expands to the first and last index of that column, as arguments for
-//! `string.sub`. `{{first expiry}}` and `{{last expiry}}` expand to one of them, and may end in
-//! ` + N` or ` - N`.
+//! ```text
+//! lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> ...
+//! ```
+//!
+//! | Placeholder | Expands to |
+//! |---|---|
+//! | `{{expiry}}` | the first and last index of that column, as arguments for `string.sub` |
+//! | `{{first expiry}}`, `{{last expiry}}` | one of them |
+//! | `{{first expiry - 1}}`, `{{last expiry + 1}}` | that index with an offset |
 
 use super::constants::{EPOCH_ID_LEN, ID_LEN, MAGIC, NO_RELEASED_IDS, SHORT_ID_LEN, TIME_LEN};
 
-/// The name, first index and length of each column. Indexes start at 1, as in Lua.
-const COLUMNS: [(&str, usize, usize); 9] = {
-    // A space precedes each column except the id.
-    let flag = 1 + MAGIC.len() + 1;
-    let epoch = flag + 1 + 1;
-    let token = epoch + EPOCH_ID_LEN + 1;
-    let expiry = token + TIME_LEN + 1;
-    let granted = expiry + TIME_LEN + 1;
-    let released = granted + TIME_LEN + 1;
-    let id = released + NO_RELEASED_IDS.len();
-    let hold = id + ID_LEN + 1;
+/// The indexes of a column's first and last byte. They start at 1, as in Lua.
+#[derive(Clone, Copy)]
+struct Column {
+    first: usize,
+    last: usize,
+}
 
-    [
-        ("flag", flag, 1),
-        ("epoch", epoch, EPOCH_ID_LEN),
-        ("token", token, TIME_LEN),
-        ("expiry", expiry, TIME_LEN),
-        ("granted", granted, TIME_LEN),
-        ("released", released, NO_RELEASED_IDS.len()),
-        ("id", id, ID_LEN),
-        // The part of the id that later moves into `released`.
-        ("short_id", id, SHORT_ID_LEN),
-        // Longer if the lease has a minimum hold.
-        ("hold", hold, 1),
-    ]
-};
+impl Column {
+    const fn new(first: usize, length: usize) -> Self {
+        Self { first, last: first + length - 1 }
+    }
+
+    /// The column that follows this one and a space.
+    const fn next(self, length: usize) -> Self {
+        Self::new(self.last + 2, length)
+    }
+}
+
+const FLAG: Column = Column::new(1, MAGIC.len()).next(1);
+const EPOCH: Column = FLAG.next(EPOCH_ID_LEN);
+const TOKEN: Column = EPOCH.next(TIME_LEN);
+const EXPIRY: Column = TOKEN.next(TIME_LEN);
+const GRANTED: Column = EXPIRY.next(TIME_LEN);
+const RELEASED: Column = GRANTED.next(NO_RELEASED_IDS.len());
+/// No space precedes this column.
+const ID: Column = Column::new(RELEASED.last + 1, ID_LEN);
+/// The part of the id that moves into `RELEASED` once a later lease replaces it.
+const SHORT_ID: Column = Column::new(ID.first, SHORT_ID_LEN);
+/// Only the first byte of the minimum hold, whose width varies.
+const HOLD: Column = ID.next(1);
+
+fn column(name: &str) -> Option<Column> {
+    Some(match name {
+        "flag" => FLAG,
+        "epoch" => EPOCH,
+        "token" => TOKEN,
+        "expiry" => EXPIRY,
+        "granted" => GRANTED,
+        "released" => RELEASED,
+        "id" => ID,
+        "short_id" => SHORT_ID,
+        "hold" => HOLD,
+        _ => return None,
+    })
+}
+
+/// The index at the `first` or `last` end of a column.
+fn index(end: &str, name: &str) -> Option<usize> {
+    match end {
+        "first" => Some(column(name)?.first),
+        "last" => Some(column(name)?.last),
+        _ => None,
+    }
+}
 
 /// Expands a placeholder, if it refers to a column.
 pub(super) fn expand(placeholder: &str) -> Option<String> {
-    let column = |name| {
-        let (_, first, length) = COLUMNS.iter().find(|(column, ..)| *column == name)?;
-        Some((*first, first + length - 1))
-    };
-    let Some((end, rest)) = placeholder.split_once(' ') else {
-        return column(placeholder).map(|(first, last)| format!("{first}, {last}"));
-    };
-
-    let (name, offset) = rest.split_once(' ').unwrap_or((rest, "0"));
-    let (first, last) = column(name)?;
-    let offset = offset.replace(' ', "").parse().ok()?;
-    let index = match end {
-        "first" => first,
-        "last" => last,
+    let words: Vec<_> = placeholder.split(' ').collect();
+    let index = match words[..] {
+        [name] => {
+            let Column { first, last } = column(name)?;
+            return Some(format!("{first}, {last}"));
+        }
+        [end, name] => index(end, name)?,
+        [end, name, "+", offset] => index(end, name)?.checked_add(offset.parse().ok()?)?,
+        [end, name, "-", offset] => index(end, name)?.checked_sub(offset.parse().ok()?)?,
         _ => return None,
     };
-    Some(index.checked_add_signed(offset)?.to_string())
+    Some(index.to_string())
 }

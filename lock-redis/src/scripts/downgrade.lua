@@ -2,42 +2,64 @@
 -- the key to the waiters that have become compatible.
 --
 -- Keys:
---   1  the record
+--   1  the record of the lock key (see `record.lua`)
 -- Arguments:
 --   1  the lease id
 --   2  the epoch id
---   3  the quarantine (see `epoch.lua`)
+--   3  the quarantine; these two say whether the server may grant (see `epoch.lua`)
 --   4  how many permits to keep, or empty to downgrade an exclusive lease
 --   5  the channel of the calling process
 -- Replies:
 --   {now, DOWNGRADE_DONE}
---   {now, DOWNGRADE_LOST}
---   {now, DOWNGRADE_WRONG_MODE}
+--   {now, DOWNGRADE_LOST}        the lease has ended
+--   {now, DOWNGRADE_WRONG_MODE}  it has another mode than the request assumes, or too few permits
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua   now
+--   record.lua  load_record, save_record
+--   hold.lua    is_held
+--   shared.lua  remove_expired
+--   lease.lua   find_lease
+--   epoch.lua   hand_off
+--   narrow.lua  narrow_lease
 
 local id = ARGV[1]
 local epoch_id, quarantine = ARGV[2], ARGV[3]
-local permits = tonumber(ARGV[4] or '')
+local permits_to_keep = tonumber(ARGV[4] or '')
+local caller_channel = ARGV[5]
 
 local record = load_record(KEYS[1])
 remove_expired(record)
 local lease = find_lease(record, id)
 
--- A retry finds the lease in the requested mode, which also counts as done.
-local outcome = {{DOWNGRADE_DONE}}
-if not is_held(lease) then
-  outcome = {{DOWNGRADE_LOST}}
-elseif permits then
-  if not lease.permits or lease.permits < permits then
-    outcome = {{DOWNGRADE_WRONG_MODE}}
-  else
-    narrow_lease(record, id, lease, permits)
-  end
-elseif not lease.permits then
-  narrow_lease(record, id, lease)
-elseif lease.permits ~= 1 or lease.limit ~= 0 then
-  outcome = {{DOWNGRADE_WRONG_MODE}}
+-- An exclusive lease has no `permits`. A retry finds the lease in the requested mode already, which
+-- also counts as done.
+local function return_permits()
+  if not lease.permits or lease.permits < permits_to_keep then return {{DOWNGRADE_WRONG_MODE}} end
+
+  narrow_lease(record, id, lease, permits_to_keep)
+  return {{DOWNGRADE_DONE}}
 end
 
-if outcome == {{DOWNGRADE_DONE}} then hand_off(record, epoch_id, quarantine, ARGV[5]) end
+local function make_read_lock()
+  if not lease.permits then
+    narrow_lease(record, id, lease)
+    return {{DOWNGRADE_DONE}}
+  end
+
+  local is_read_lock = lease.permits == 1 and lease.limit == 0
+  return is_read_lock and {{DOWNGRADE_DONE}} or {{DOWNGRADE_WRONG_MODE}}
+end
+
+local outcome
+if not is_held(lease) then
+  outcome = {{DOWNGRADE_LOST}}
+elseif permits_to_keep then
+  outcome = return_permits()
+else
+  outcome = make_read_lock()
+end
+
+if outcome == {{DOWNGRADE_DONE}} then hand_off(record, epoch_id, quarantine, caller_channel) end
 if record.dirty then save_record(record) end
 return { now, outcome }

@@ -1,18 +1,24 @@
 -- Keeps a server that may have lost leases from granting their keys again.
 --
--- Each epoch (see `server.lua`) begins closed. During that quarantine, holders reclaim their leases
--- and nothing new is granted. The heartbeat script opens the epoch. Scripts that can grant a lease
--- get two arguments for this:
+-- An epoch is the time between two restarts, promotions or flushes of the server. It begins closed.
+-- During that quarantine, holders reclaim (store again) their leases, and nothing new is granted.
+-- The heartbeat script opens the epoch. Scripts that can grant a lease get two arguments for this:
 --
---   epoch id    the one that the client knows, or NO_EPOCH if it runs without quarantine
---   quarantine  its latest end while the epoch is closed; otherwise empty, or VERIFY_EPOCH to
---               have the id checked
+--   epoch_id    the epoch that the client knows, or NO_EPOCH if it runs without quarantine
+--   quarantine  one of:
+--                 a time        the epoch is closed, at most until then
+--                 empty         the epoch is open
+--                 VERIFY_EPOCH  the epoch is open, but the script must verify its id
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   record.lua   now_us, NO_EPOCH, cached_floor
+--   queue.lua    waiter_at, drop_queue
+--   handoff.lua  serve_waiters
+--   server.lua   verify_epoch_id, is_same_epoch, was_migrated
+--   builder.rs   EPOCH_KEY, FLOOR_KEY
 
--- Returns what prevents a grant:
---
---   nil      nothing
---   'EPOCH'  the client's epoch id is out of date
---   a time   the quarantine, which ends by then
+-- Returns what prevents a grant: nil for nothing, 'wrong epoch' if the client's epoch id is out of
+-- date, or 'quarantine' followed by the time by which that ends.
 local function grant_blocker(records, epoch_id, quarantine)
   if epoch_id == NO_EPOCH then return nil end
 
@@ -20,37 +26,45 @@ local function grant_blocker(records, epoch_id, quarantine)
   -- id is always verified, since a proxy may keep its connections across a restart.
   local must_verify = {{stored_epoch_id}} or quarantine == '{{VERIFY_EPOCH}}'
   for _, record in ipairs(records) do
-    must_verify = must_verify or (record.epoch_id ~= epoch_id and record.epoch_id ~= NO_EPOCH)
+    if record.epoch_id ~= epoch_id and record.epoch_id ~= NO_EPOCH then must_verify = true end
   end
-  if must_verify and not verify_epoch_id(epoch_id) then return 'EPOCH' end
+  if must_verify and not verify_epoch_id(epoch_id) then return 'wrong epoch' end
 
   local quarantine_end = tonumber(quarantine)
-  return quarantine_end and math.max(quarantine_end, now_us + {{MIN_RETRY_DELAY}})
+  if not quarantine_end then return nil end
+  return 'quarantine', math.max(quarantine_end, now_us + {{MIN_RETRY_DELAY}})
 end
 
--- Returns whether the token floor exists, after creating it if the epoch is open.
+-- Returns whether the token floor (see `read_floor` in `record.lua`) exists, after creating it if
+-- the epoch is open.
 --
--- This detects a flush, which changes no `run_id` and closes no connection. All other writes of the
--- floor use `XX`, so a flushed server has none, and grants nothing until a heartbeat reopens it.
+-- This detects a flush, which changes no epoch id and closes no connection. No other code creates
+-- the floor, so a flushed server has none, and grants nothing until a heartbeat opens a new epoch.
 local function ensure_floor(epoch_id)
   if epoch_id == NO_EPOCH then return true end
 
   cached_floor = redis.call('GET', FLOOR_KEY)
   if cached_floor then return true end
 
-  -- In a Cluster, `EPOCH_KEY` is unreadable while its slot migrates, until the next heartbeat picks
-  -- another key. Meanwhile the epoch counts as open, unless the server has ever been flushed.
+  -- The state is `<epoch id> <start> <closed until, or 0> ...`, or an operator's `open`.
   local epoch_state = redis.pcall('GET', EPOCH_KEY)
+
+  -- In a Cluster, the read fails while the key's slot migrates. Meanwhile the epoch counts as open,
+  -- unless the server has ever been flushed.
   if type(epoch_state) == 'table' then
     local stats = tostring(redis.pcall('INFO', 'commandstats'))
     epoch_state = not string.find(stats, 'cmdstat_flush%a+:calls=[1-9]') and 'open'
   end
+  if not epoch_state then return false end
 
-  -- The pattern matches only an open epoch. The first floor is below all of its tokens.
-  local epoch_start = epoch_state == 'open' and 1
-    or epoch_state and string.match(epoch_state .. ' ', '^%x+ (%d+) 0 ')
-  return epoch_start
-    and redis.call('SET', FLOOR_KEY, string.format('%016d', epoch_start - 1){{ttl_option}})
+  -- The first floor is below all tokens of the open epoch, since tokens are times.
+  local floor = 0
+  if epoch_state ~= 'open' then
+    local start_if_open = string.match(epoch_state .. ' ', '^%x+ (%d+) 0 ')
+    if not start_if_open then return false end
+    floor = start_if_open - 1
+  end
+  return redis.call('SET', FLOOR_KEY, string.format('%016d', floor){{ttl_option}})
 end
 
 -- Stamps a record with the id of the open epoch.
@@ -59,12 +73,11 @@ local function enter_epoch(record, epoch_id)
 
   -- Waiters of an earlier epoch may have been served already, in writes that were lost. So their
   -- queue is dropped, and those who still wait join again.
-  local waiter = record.waiter_count > 0
-    and (waiter_at(record, record.tail) or waiter_at(record, record.head))
-  if record.waiter_count > 0 and not (is_same_epoch(record.epoch_id, epoch_id)
-    or waiter and was_migrated(record.epoch_id, waiter.since))
-  then
-    drop_queue(record)
+  if record.waiter_count > 0 then
+    local waiter = waiter_at(record, record.tail) or waiter_at(record, record.head)
+    local is_queue_intact = is_same_epoch(record.epoch_id, epoch_id)
+      or (waiter and was_migrated(record.epoch_id, waiter.since))
+    if not is_queue_intact then drop_queue(record) end
   end
 
   record.epoch_id = epoch_id

@@ -1,38 +1,57 @@
 -- The fast path of `extend.lua`, with the same keys, arguments and reply. It overwrites the expiry
--- of a live exclusive lease that has no minimum hold and no extras. Keys that it has handled become
--- false in `KEYS`, and the rest fall through.
+-- of a live exclusive lease that has no minimum hold, in a record without extras (no waiters or
+-- tombstones). Keys that it has handled become false in `KEYS`, and the rest fall through.
+--
+-- See `record.lua` for the format: `{{expiry}}` expands to the first and last index of that column,
+-- and `{{first id}}` to one index. Times have a fixed width, and are compared as strings.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua  now
+
 do
   local try_call, sub = redis.pcall, string.sub
   local reply = { now }
-  local remaining = #KEYS
+  local unhandled_count = #KEYS
   local ttl, new_expiry
 
   for i = 1, #KEYS do
     local key = KEYS[i]
     local stored = try_call('GET', key)
 
-    -- Most leases of a batch have the same TTL, so the formatted expiry is reused.
+    -- Most leases of a batch have the same TTL, so the formatted expiry is reused. It is false for
+    -- a lease that could outlast the Redis TTL that its record gets here.
     if ARGV[2 * i] ~= ttl then
       ttl = ARGV[2 * i]
       new_expiry = tonumber(ttl) <= {{max_fast_ttl}} and string.format('%016d', now + ttl)
     end
 
     -- One comparison covers the id, the minimum hold and the extras.
-    if new_expiry and stored and not stored.err
+    local is_simple_lease = new_expiry and stored and not stored.err
       and sub(stored, {{first id}}, {{first hold + 3}}) == ARGV[2 * i - 1] .. ' 0 {{NO_EXTRAS}} '
-    then
-      local old_expiry = sub(stored, {{expiry}})
-      if old_expiry > now and old_expiry <= new_expiry and (
-        -- A pinned record must have no TTL, and `SET` removes one.
-        {{pinned}} and try_call('SET', key,
-          sub(stored, 1, {{first expiry - 1}}) .. new_expiry .. sub(stored, {{last expiry + 1}})).ok
-        or try_call('SETRANGE', key, '{{first expiry - 1}}', new_expiry) == #stored
+    local old_expiry = is_simple_lease and sub(stored, {{expiry}})
+
+    if is_simple_lease and old_expiry > now and old_expiry <= new_expiry then
+      local is_extended
+
+      -- If the server may evict keys that have a TTL, the record must have none. `SET` removes it.
+      if {{pinned}} then
+        local new_record =
+          sub(stored, 1, {{first expiry - 1}}) .. new_expiry .. sub(stored, {{last expiry + 1}})
+        is_extended = try_call('SET', key, new_record).ok
+      end
+
+      -- The offset of `SETRANGE` starts at 0, and its result is the record's length.
+      if not is_extended then
+        is_extended = try_call('SETRANGE', key, '{{first expiry - 1}}', new_expiry) == #stored
           and try_call('PEXPIRE', key, '{{long_ttl_ms}}') == 1
-      ) then
-        KEYS[i], reply[i + 1], remaining = false, {{EXTEND_DONE}}, remaining - 1
+      end
+
+      if is_extended then
+        KEYS[i], reply[i + 1] = false, {{EXTEND_DONE}}
+        unhandled_count = unhandled_count - 1
       end
     end
   end
 
-  if remaining == 0 then return reply end
+  if unhandled_count == 0 then return reply end
 end

@@ -1,8 +1,11 @@
 -- Runs a batch of independent releases and exclusive single-key acquires, in an open epoch.
 --
--- This is the hot path. It handles uncontended keys by comparing the record's fixed columns (see
--- `record.lua`), and passes everything else to `decide`. That function consists of
--- `release_fast.lua` and `acquire_fast.lua`, followed by `release.lua` and `acquire.lua`.
+-- This is the hot path, so it avoids function calls and parsing. It handles uncontended keys by
+-- comparing the fixed columns of their records (see `record.lua`), in three steps:
+--
+--   1. Delete the released records that have not changed since their grant.
+--   2. In the bulk variant of this script, create all missing records with one command.
+--   3. Run the remaining operations one by one. Contended keys go to the general code, `decide`.
 --
 -- Keys:
 --   i  the record of operation i; releases come first
@@ -11,33 +14,41 @@
 --   then one for each release, either of:
 --      `<id> 0 `
 --      the whole record as granted on a new key, if the id need not be remembered
---   then two for each acquire (see `acquire.lua`):
+--   then two for each acquire:
 --      its terms: `<TTL>` to try once, or `<TTL> <ticket TTL> <channel>` to wait
---      its claim
+--      its claim: `<id> <minimum hold> - <holder>`, which is also the end of its record
 -- Replies:
 --   now                   all succeeded, and each new lease has the token `now`
 --   0                     all were releases, and succeeded without reading the clock
 --   {now, i, reply, ...}  as `now`, except that each listed operation has a reply of its own;
 --                         false means that it failed, and should be retried alone
+--
+-- `{{expiry}}` expands to the first and last index of that column, and `{{first id}}` to one index.
+-- Times have a fixed width, and are compared as strings. `parts.rs` inlines other files: the clock,
+-- `raise_floor.lua`, and the body of `decide`.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua  now
 
--- Locals are faster than globals. Operations that are finished become false in `KEYS`.
+-- Locals are faster than globals. A finished operation is marked by setting its key to false.
 local try_call, KEYS, ARGV = redis.pcall, KEYS, ARGV
 local key_count = #KEYS
+-- After the first argument, a release has one and an acquire has two. So release i has the argument
+-- `i + 1`, and acquire i has those from `2 * i - release_count`.
 local release_count = 2 * key_count + 1 - #ARGV
-local deleted_count = 0
 
+-- The bulk variant reads all records at once.
 local prefetched = {{bulk}} and try_call('MGET', unpack(KEYS))
 if prefetched and prefetched.err then prefetched = nil end
 
--- A record that is unchanged since its grant can simply be deleted: nobody waits, and the grant has
--- raised the floor. These releases are marked in `ARGV` first, so that if all operations are of
--- this kind, `KEYS` needs no copy.
+-- Step 1. An unchanged record has no waiters, so it can simply be deleted. Such releases are marked
+-- in `ARGV` first, so that if all operations are of this kind, `KEYS` needs no copy.
+local deleted_count = 0
 for i = 1, release_count do
   local release_arg = ARGV[i + 1]
-  if #release_arg > {{RELEASE_BY_ID_LEN}}
-    and release_arg == (prefetched and prefetched[i] or try_call('GET', KEYS[i]))
-  then
-    deleted_count, ARGV[i + 1] = deleted_count + 1, false
+  if #release_arg > {{RELEASE_BY_ID_LEN}} then
+    local stored = prefetched and prefetched[i] or try_call('GET', KEYS[i])
+    if stored == release_arg then deleted_count, ARGV[i + 1] = deleted_count + 1, false end
   end
 end
 
@@ -56,55 +67,62 @@ elseif deleted_count > 0 then
   redis.call('DEL', unpack(del_args, 1, arg_count))
 end
 
+-- Defines `now`.
 {{clock}}
+-- `lh1 - <epoch id>`: how a record of this epoch begins, if it has no extras.
 local record_head = string.sub(ARGV[1], 1, {{last epoch}})
-local reply = now
--- Set by `raise_floor.lua`.
-local floor_state
--- Consecutive acquires mostly have the same terms, and reuse what was derived from them.
-local terms, ttl, formatted_columns
-local decide
 
--- Behind a proxy, the server can lose its data without the connection closing.
+-- The token floor is at least the last token of every deleted record. `raise_floor.lua` raises it
+-- to `now` when it is first needed, and sets this to what it found:
+--
+--   'below'      it was below `now`, which is thus a valid token for a key without a record
+--   'not below'  it was not, and keeps its value
+--   'none'       it is missing, as after a flush
+--   'refused'    the command failed
+local floor_state
+
+-- Behind a proxy, the server can lose its data without the connection closing. The epoch id is then
+-- stored on the server, and if it has changed, all remaining operations fail.
 if {{stored_epoch_id}}
   and redis.call('GET', '{{prefix}}:mark') ~= string.sub(record_head, {{first epoch}})
 then
-  reply = { now }
+  local failures = { now }
   for i = 1, key_count do
-    if KEYS[i] then reply[#reply + 1], reply[#reply + 2] = i, false end
+    if KEYS[i] then failures[#failures + 1], failures[#failures + 2] = i, false end
   end
-  return reply
+  return failures
 end
 
--- Create all missing records with one command. They get no Redis TTL, so `sweep.lua` cleans up
--- after a crashed holder. Only the first operation on a key takes part, or it would be granted
--- twice.
+-- Step 2, if there are at least two acquires. The new records get no Redis TTL, so `sweep.lua`
+-- cleans up after a crashed holder.
 if prefetched and key_count > release_count + 1 then
+  -- The copy only preallocates the table.
   local mset_args, arg_count = { unpack(ARGV) }, 0
+  -- Only the first operation on a key takes part, or the key would be granted twice.
   local first_operation = {}
+  -- Consecutive acquires mostly have the same terms, and so the same columns before their claim.
+  local terms, columns
+
   for i = 1, key_count do
     local key = KEYS[i]
-    local terms_index = 2 * i - release_count
-    if key and not (prefetched[i] or first_operation[key]) then
-      first_operation[key] = i
-      if i > release_count then
-        if ARGV[terms_index] ~= terms then
-          terms = ARGV[terms_index]
-          formatted_columns = record_head .. ' ' .. now
-            .. string.format(' %016d ', now + string.match(terms, '%d+'))
-            .. now .. ' {{NO_RELEASED_IDS}}'
-        end
+    local is_first_on_missing_key = key and not prefetched[i] and not first_operation[key]
+    if is_first_on_missing_key then first_operation[key] = i end
 
-        arg_count = arg_count + 2
-        mset_args[arg_count - 1], mset_args[arg_count] =
-          key, formatted_columns .. ARGV[terms_index + 1]
+    if is_first_on_missing_key and i > release_count then
+      local terms_index = 2 * i - release_count
+      if ARGV[terms_index] ~= terms then
+        terms = ARGV[terms_index]
+        -- `now` is both the token and the grant time.
+        local spaced_expiry = string.format(' %016d ', now + string.match(terms, '%d+'))
+        columns = record_head .. ' ' .. now .. spaced_expiry .. now .. ' {{NO_RELEASED_IDS}}'
       end
+
+      arg_count = arg_count + 2
+      mset_args[arg_count - 1], mset_args[arg_count] = key, columns .. ARGV[terms_index + 1]
     end
   end
 
   if arg_count > 0 then
-    -- The loop below caches other columns.
-    terms = nil
     {{raise_floor}}
 
     -- `MGET` reports a key of another type as missing. In that case `MSETNX` sets nothing.
@@ -115,83 +133,109 @@ if prefetched and key_count > release_count + 1 then
   end
 end
 
--- Run the remaining operations one by one.
+-- Step 3.
 local sub, find = string.sub, string.find
+local reply = now
+-- The terms of the previous acquire, and what was derived from them.
+local terms, ttl, spaced_expiry
+local decide
+
 for i = 1, key_count do
   local key = KEYS[i]
-  local is_handled, decide_args = nil, nil
   if key then
-    local stored = try_call('GET', key)
-    local release_arg = i <= release_count and ARGV[i + 1]
-    local may_delete = nil
+    local is_release = i <= release_count
+    -- The arguments for `decide`, if the operation needs it.
+    local decide_args
 
-    -- From here on, false means that the record is missing, and nil that it is unreadable.
-    -- Indexing a string yields nil, so this needs no type check.
+    local stored = try_call('GET', key)
+    local is_missing = not stored
+    -- An error is a table. Indexing a string yields nil, so this needs no type check.
     if stored and stored.err then stored = nil end
 
-    if release_arg then
-      if #release_arg > {{RELEASE_BY_ID_LEN}} then
-        release_arg, may_delete = sub(release_arg, {{first id}}, {{first hold + 1}}), release_arg
-      end
+    if is_release then
+      -- `<id> 0 ` is also how a record spells a lease without a minimum hold.
+      local release_arg = ARGV[i + 1]
+      local may_delete = #release_arg > {{RELEASE_BY_ID_LEN}}
+      if may_delete then release_arg = sub(release_arg, {{first id}}, {{first hold + 1}}) end
 
-      -- Nobody waits, the id holds a live lease, and a floor of `now` will cover its token.
-      is_handled = stored and string.byte(stored, {{first flag}}) == {{NO_EXTRAS_BYTE}}
+      -- Nobody waits, the id holds a live lease, and a floor of `now` will be above its token.
+      local is_uncontended = stored and string.byte(stored, {{first flag}}) == {{NO_EXTRAS_BYTE}}
         and find(stored, release_arg, {{first id}}, true) == {{first id}}
         and sub(stored, {{expiry}}) > now
         and sub(stored, {{token}}) < now
-    end
+      if is_uncontended and not floor_state then
+        {{raise_floor}}
+      end
 
-    -- Such a release needs the floor, and so does an acquire without a record.
-    if not floor_state and (is_handled or stored == false and not release_arg) then
-      {{raise_floor}}
-    end
+      local is_released
+      if is_uncontended and floor_state ~= 'refused' then
+        is_released = may_delete and floor_state ~= 'none' and try_call('DEL', key) == 1
 
-    if release_arg then
-      -- Unless the record may be deleted, zero its expiry and grant time (see `save_record`). It
-      -- then stays for a short while, to reject delayed duplicates of the acquire.
-      is_handled = is_handled and floor_state ~= 'refused' and (
-        may_delete and floor_state ~= 'none' and try_call('DEL', key) == 1
-        or try_call('SETRANGE', key, '{{first expiry - 1}}',
-            '{{ZERO_TIME}} {{ZERO_TIME}}') == #stored
-          and try_call('PEXPIRE', key, '{{idle_ttl_ms}}'))
+        -- Otherwise zero the expiry and the grant time. The record then stays for a short while, to
+        -- reject delayed duplicates of the acquire. The offset of `SETRANGE` starts at 0.
+        if not is_released then
+          local length =
+            try_call('SETRANGE', key, '{{first expiry - 1}}', '{{ZERO_TIME}} {{ZERO_TIME}}')
+          is_released = length == #stored and try_call('PEXPIRE', key, '{{idle_ttl_ms}}')
+        end
+      end
 
-      decide_args = is_handled or {
-        release_arg, sub(record_head, {{first epoch}}) .. ' ', sub(ARGV[1], {{last epoch + 1}}),
-      }
+      if not is_released then
+        local epoch_id = sub(record_head, {{first epoch}})
+        local channel = sub(ARGV[1], {{last epoch + 1}})
+        decide_args = { release_arg, epoch_id .. ' ', channel }
+      end
     else
-      local claim = ARGV[2 * i - release_count + 1]
-      if ARGV[2 * i - release_count] ~= terms then
-        terms, formatted_columns = ARGV[2 * i - release_count], nil
+      if is_missing and not floor_state then
+        {{raise_floor}}
+      end
+
+      local terms_index = 2 * i - release_count
+      local claim = ARGV[terms_index + 1]
+      if ARGV[terms_index] ~= terms then
+        terms, spaced_expiry = ARGV[terms_index], nil
         ttl = string.match(terms, '%d+')
       end
 
-      -- The key is free, and `now` is above all its tokens, if it has no record and a lower floor,
-      if stored == false and floor_state == 'below'
-        -- or if its record is from this epoch, has no extras, and ends in an exclusive release.
-        or stored and find(stored, '{{ZERO_TIME}}', {{first expiry}}, true) == {{first expiry}}
+      -- Whether the key is free, and `now` is above all its tokens.
+      local is_grantable = is_missing and floor_state == 'below'
+      if stored then
+        -- The last lease was released,
+        is_grantable = find(stored, '{{ZERO_TIME}}', {{first expiry}}, true) == {{first expiry}}
+          -- the record is from this epoch and has no extras,
           and find(stored, record_head, 1, true) == 1
+          -- that lease was exclusive and had a lower token,
           and string.byte(stored, {{first id}}) ~= {{NO_ID_BYTE}}
           and sub(stored, {{token}}) < now
-          -- A released id must not be granted again.
+          -- and the new id is not among the released ones.
           and not find(stored, sub(claim, 1, {{SHORT_ID_LEN}}), {{first released}}, true)
-      then
-        formatted_columns = formatted_columns or string.format(' %016d ', now + ttl)
+      end
 
-        -- The two columns are adjacent, so one slice drops the oldest id and adds the last one.
+      local is_granted
+      if is_grantable then
+        spaced_expiry = spaced_expiry or string.format(' %016d ', now + ttl)
+
+        -- The last id follows the released ids, so one slice drops the oldest and adds that one.
         local released_ids = stored
           and sub(stored, {{first released}} + {{SHORT_ID_LEN}}, {{last short_id}})
           or '{{NO_RELEASED_IDS}}'
-        is_handled = try_call('SET', key, record_head .. ' ' .. now .. formatted_columns .. now
-          .. ' ' .. released_ids .. claim{{ttl_option}}).ok
+        local new_record =
+          record_head .. ' ' .. now .. spaced_expiry .. now .. ' ' .. released_ids .. claim
+        -- The placeholder appends `PX <ms>`, unless keys in use get no TTL.
+        is_granted = try_call('SET', key, new_record{{ttl_option}}).ok
       end
 
-      decide_args = is_handled or { claim, ttl, record_head, sub(terms, #ttl + 2) }
+      if not is_granted then
+        local ticket_and_channel = sub(terms, #ttl + 2)
+        decide_args = { claim, ttl, record_head, ticket_and_channel }
+      end
     end
 
-    if not is_handled then
-      -- Capturing upvalues is expensive, so the closure is created only when it is needed.
+    if decide_args then
+      -- `function(KEYS, ARGV, stored, is_release)` runs `release_fast.lua` and `release.lua`, or
+      -- `acquire_fast.lua` and `acquire.lua`. A closure is expensive, so it is created on demand.
       decide = decide or {{decide}}
-      local ok, outcome = pcall(decide, { key }, decide_args, stored, release_arg)
+      local ok, outcome = pcall(decide, { key }, decide_args, stored, is_release)
 
       -- `release_fast.lua` returns `now` after a handoff, which needs no reply of its own.
       if not (ok and outcome == now) then

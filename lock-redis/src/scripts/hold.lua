@@ -1,11 +1,15 @@
--- Minimum holds, for records and plain keys alike.
+-- Minimum holds: how long after its grant a lease blocks its key, even if it ends sooner.
 --
--- A stored lease blocks its key until `expiry`. Its `hold` is one of the following:
+-- No script runs when a lease expires, so the stored `expiry` is always when the key becomes free.
+-- The lease's `hold`, a string, says what that time means:
 --
---   <µs>   the minimum hold, which counts from `granted`. The lease itself lasts until `expiry`.
---   0<µs>  how long after `granted` the lease itself expires. Its minimum hold lasts longer, until
---          `expiry`, so that no script has to run when the lease expires.
---   r      the lease was released, and its minimum hold lasts until `expiry`
+--   <µs>   `expiry` is the lease's own. The number is its minimum hold, counted from `granted`.
+--   0<µs>  `expiry` is the end of the minimum hold, which outlasts the lease. The number is when
+--          the lease itself expires, counted from `granted`.
+--   r      `expiry` is the end of the minimum hold, and the lease was released (HOLD_RELEASED).
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua  now
 
 local function hold_outlasts_lease(hold)
   return string.find(hold, '^0%d')
@@ -13,12 +17,14 @@ end
 
 -- When the lease itself expires, unless it is renewed.
 local function own_expiry(lease)
-  return hold_outlasts_lease(lease.hold) and lease.granted + lease.hold or lease.expiry
+  if hold_outlasts_lease(lease.hold) then return lease.granted + lease.hold end
+  return lease.expiry
 end
 
--- When the minimum hold of a lease ends that was not released.
+-- When the minimum hold ends. The lease must not have been released.
 local function hold_end(lease)
-  return hold_outlasts_lease(lease.hold) and lease.expiry or lease.granted + lease.hold
+  if hold_outlasts_lease(lease.hold) then return lease.expiry end
+  return lease.granted + lease.hold
 end
 
 -- Whether there is a lease that has a holder, rather than only its minimum hold.

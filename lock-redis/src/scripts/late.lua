@@ -1,19 +1,29 @@
--- Decides for `reclaim.lua` and `plain/reclaim.lua` whether a lease is reclaimed late: after its
--- key may have been granted to someone else. Its holder must then be told of the loss.
+-- Decides for `reclaim.lua` and `plain/reclaim.lua` whether a lease is reclaimed late.
+--
+-- A data loss begins a new epoch, which is closed to new locks while holders reclaim (store again)
+-- their leases. A lease is late if the epoch has opened and may have granted its key to someone
+-- else. Its holder must then be told of the loss.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   record.lua or plain/value.lua  now_us
+--   builder.rs                     EPOCH_KEY
 
--- In a Cluster, the epoch's state can move to another key, where it opens on its own schedule.
--- `EPOCH_KEY` is then unreadable or no longer updated, and it is safer to assume an open epoch.
+-- Reads the epoch's state: `<epoch id> <start> <closed until, or 0>`, in a Cluster followed by the
+-- time of the write. An operator may also set it to `open`.
+--
+-- In a Cluster, the state can move to another key, where it opens on its own schedule. `EPOCH_KEY`
+-- is then unreadable or no longer updated, and it is safer to assume an open epoch.
 local function may_be_open()
   local epoch_state = redis.pcall('GET', EPOCH_KEY)
-  -- An error table is true, and a missing key is false.
-  if type(epoch_state) ~= 'string' then return epoch_state end
+  if not epoch_state then return false end
+  if type(epoch_state) ~= 'string' then return true end
 
   local closed_until, written_at = string.match(epoch_state, '^%x+ %d+ (%d+) ?(%d*)$')
-  return epoch_state == 'open'
-    or closed_until == '0'
-    or now_us - (tonumber(written_at or '') or now_us) >= {{renewal_pause}}
+  local age = now_us - (tonumber(written_at or '') or now_us)
+  return epoch_state == 'open' or closed_until == '0' or age >= {{renewal_pause}}
 end
 
+-- The reclaim's last arguments are the epoch's start, 1 if it is known to be open, and its id.
 local epoch_start = tonumber(ARGV[#ARGV - 2])
 local is_open = ARGV[#ARGV - 1] == '1' or may_be_open()
 
@@ -25,6 +35,6 @@ local was_absent = now_us >= epoch_start + {{renewal_pause}} + {{contact_loss_li
 -- on means a grant in this epoch. But this server's epoch says nothing about what happened before
 -- a slot migrated here, so in that case any greater token counts.
 local function is_late(last_token, token, usage)
-  return is_open and last_token >= epoch_start
-    or usage == '{{USED_BEFORE_MIGRATION}}' and last_token > token
+  if is_open and last_token >= epoch_start then return true end
+  return usage == '{{USED_BEFORE_MIGRATION}}' and last_token > token
 end

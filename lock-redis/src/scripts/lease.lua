@@ -1,82 +1,28 @@
--- Grants, finds and ends the leases of a record.
+-- Grants, finds, renews and ends the leases of a lock key, whether they are exclusive or shared.
 --
--- An exclusive lease is stored in the record itself. For shared leases (read locks and semaphore
--- permits), the record has only totals, and two more Redis keys have the details:
+-- An exclusive lease is stored in the key's record (see `record.lua`), and shared ones in the Redis
+-- keys that `shared.lua` describes. The functions take two kinds of tables:
 --
---   :s  a hash from id to `<permits> <limit> <token> <granted> <hold> <holder>`
---   :x  a sorted set of ids, scored by expiry
+--   request  `id`, `ttl`, `hold`, `holder`, `epoch_id`, `permits`, `limit`
+--   lease    `token`, `granted`, `expiry`, `hold`, `permits`, `limit`
 --
--- A lease or request is exclusive if its `permits` is nil. A `limit` of 0 means unlimited.
-
-local function read_shared(record, id)
-  local text = redis.call('HGET', record.key .. ':s', id)
-  if not text then return nil end
-
-  local permits, limit, token, granted, hold, holder =
-    string.match(text, '^(%d+) (%d+) (%d+) (%d+) (%w+) (.*)$')
-  return {
-    permits = tonumber(permits),
-    limit = tonumber(limit),
-    token = tonumber(token),
-    granted = tonumber(granted),
-    hold = hold,
-    holder = holder,
-  }
-end
-
-local function write_shared(record, id, lease)
-  redis.call('HSET', record.key .. ':s', id, string.format('%d %d %d %d %s %s',
-    lease.permits, lease.limit, lease.token, lease.granted, lease.hold, lease.holder))
-end
-
-local function add_shared(record, id, lease, expiry)
-  -- Entries that outlived their record are not in its totals, but would be subtracted on expiry.
-  if record.held_permits == 0 then redis.call('DEL', record.key .. ':s', record.key .. ':x') end
-
-  write_shared(record, id, lease)
-  redis.call('ZADD', record.key .. ':x', string.format('%d', expiry), id)
-
-  record.held_permits = record.held_permits + lease.permits
-  if lease.limit > 0 then record.shared_limit, record.limited_leases = lease.limit, record.limited_leases + 1 end
-  record.shared_until, record.dirty = math.max(record.shared_until, expiry), true
-end
-
-local function remove_shared(record, id, lease)
-  redis.call('HDEL', record.key .. ':s', id)
-  redis.call('ZREM', record.key .. ':x', id)
-
-  record.held_permits = record.held_permits - lease.permits
-  if lease.limit > 0 then record.limited_leases = record.limited_leases - 1 end
-  if record.limited_leases == 0 then record.shared_limit = 0 end
-  if record.held_permits == 0 then record.shared_until = 0 end
-  record.dirty = true
-end
-
--- No script runs when a lease expires, so operations call this before they rely on the totals. An
--- exclusive lease needs no removal, since its expiry is checked wherever it matters.
-local function remove_expired(record)
-  if record.held_permits == 0 then return end
-
-  -- Resetting everything also repairs totals that no longer match the sets.
-  if record.shared_until <= now_us then
-    redis.call('DEL', record.key .. ':s', record.key .. ':x')
-    record.held_permits, record.shared_limit, record.limited_leases, record.shared_until, record.dirty = 0, 0, 0, 0, true
-    return
-  end
-
-  for _, id in ipairs(
-    checked_read(record.key .. ':x', 'ZRANGEBYSCORE', record.key .. ':x', '-inf', now)
-  ) do
-    local lease = read_shared(record, id)
-    if lease then remove_shared(record, id, lease) end
-  end
-end
+-- `permits` is nil for an exclusive lease. `limit` is a semaphore's number of permits, or 0 for a
+-- read lock. `hold` is the minimum hold: how long after its grant the lease blocks the key, even
+-- if it is released. It is '0' for none, and HOLD_RELEASED after such a release (see `hold.lua`).
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   record.lua      now_us, NO_ID, NO_EPOCH, cached_floor, read_floor, has_exclusive_lease
+--   tombstones.lua  remember_released, has_tombstone, add_tombstones
+--   hold.lua        own_expiry, is_held, lasting_until
+--   shared.lua      read_shared, write_shared, add_shared, remove_shared, update_shared_until
 
 -- The earliest expiry of a live lease, or nil if there is none.
 local function next_expiry(record)
   if has_exclusive_lease(record) then return record.expiry end
   if record.held_permits == 0 then return nil end
-  return tonumber(redis.call('ZRANGE', record.key .. ':x', 0, 0, 'WITHSCORES')[2]) or record.shared_until
+
+  local first_entry = redis.call('ZRANGE', record.key .. ':x', 0, 0, 'WITHSCORES')
+  return tonumber(first_entry[2]) or record.shared_until
 end
 
 -- Whether the request can hold the key together with the live leases.
@@ -84,7 +30,9 @@ local function is_compatible(record, request)
   if has_exclusive_lease(record) then return false end
   if record.held_permits == 0 then return true end
   if not request.permits then return false end
-  if request.limit > 0 and record.shared_limit > 0 and request.limit ~= record.shared_limit then return false end
+  if request.limit > 0 and record.shared_limit > 0 and request.limit ~= record.shared_limit then
+    return false
+  end
 
   local limit = math.max(request.limit, record.shared_limit)
   return limit == 0 or record.held_permits + request.permits <= limit
@@ -96,8 +44,9 @@ local function next_token(records, epoch_id)
   for _, record in ipairs(records) do
     token = math.max(token, record.last_token + 1)
 
-    -- The key may have had a greater token in a record that is gone. Giving up an id recreates
-    -- the record without a token. With epochs, a reclaim can also recreate it with an old token.
+    -- A deleted record of this key may have had a greater token, which only the token floor
+    -- remembers. That is possible if this record has no token yet. If the client tracks epochs, it
+    -- always is, since restoring a lease after a data loss can put an old token into a record.
     if record.last_token == 0 or epoch_id ~= NO_EPOCH then
       cached_floor = tonumber(cached_floor or '') or read_floor()
       token = math.max(token, cached_floor + 1)
@@ -106,27 +55,30 @@ local function next_token(records, epoch_id)
   return token
 end
 
--- Stores a lease without any checks. `request` has `id`, `ttl`, `hold`, `holder` and `epoch_id`.
--- A shared request also has `permits` and `limit`, and a reclaimed one its original `granted`. The
--- minimum hold of one with `is_offer` does not outlast its TTL.
+-- Stores a lease without any checks. The request may have two more fields:
+--
+--   granted   the original grant time, if the lease is reclaimed after a data loss
+--   is_offer  the waiter has yet to accept the lease, so its minimum hold must not prolong it
 local function grant(record, request, token)
   local granted_at, expiry, hold = request.granted or now_us, now_us + request.ttl, request.hold
-  if hold ~= '0' and hold ~= '{{HOLD_RELEASED}}' and not request.is_offer then
+  local hold_may_prolong = hold ~= '0' and hold ~= '{{HOLD_RELEASED}}' and not request.is_offer
+  if hold_may_prolong then
     expiry, hold = lasting_until({ granted = granted_at, expiry = expiry, hold = hold }, expiry)
   end
   record.last_token, record.epoch_id, record.dirty = token, request.epoch_id, true
 
   if not request.permits then
-    if record.id ~= NO_ID and (record.expiry == 0 or record.hold == '{{HOLD_RELEASED}}') then
-      remember_released(record, record.id)
-    end
+    local previous_was_released =
+      record.id ~= NO_ID and (record.expiry == 0 or record.hold == '{{HOLD_RELEASED}}')
+    if previous_was_released then remember_released(record, record.id) end
+
     record.id, record.expiry, record.granted, record.hold, record.holder =
       request.id, expiry, granted_at, hold, request.holder
     return
   end
 
-  -- An expired exclusive lease must not revive if the clock steps back. Unless it was released,
-  -- its id may still acquire again.
+  -- Erase an expired exclusive lease, which would be live again if the clock stepped back. Its id
+  -- may be granted again, unless it was released.
   if record.expiry > 0 then
     if record.hold == '{{HOLD_RELEASED}}' then remember_released(record, record.id) end
     record.id, record.expiry, record.hold, record.holder = NO_ID, 0, '0', ''
@@ -163,18 +115,13 @@ local function find_lease(record, id)
   return lease
 end
 
--- Called when a shared lease ends early, so that the record is not kept longer than needed.
-local function update_shared_until(record)
-  record.shared_until, record.dirty =
-    tonumber(redis.call('ZRANGE', record.key .. ':x', -1, -1, 'WITHSCORES')[2]) or record.shared_until,
-    true
-end
-
 -- Sets the `expiry` and `hold` of a lease that `find_lease` has returned.
 local function update_lease(record, id, lease, expiry, hold)
-  -- A late lease's token may be below the floor. The fast paths would trust that token, so the
-  -- tombstone that turns them away must last as long as the lease.
-  if record.tombstones_until > now_us and expiry > lease.expiry and has_tombstone(record, 'late ' .. id) then
+  -- A lease that was restored late after a data loss (see `late.lua`) may have a token below the
+  -- floor, which the fast paths don't read. Its tombstone keeps them from using this record, so it
+  -- must last as long as the lease.
+  local is_prolonged = expiry > lease.expiry
+  if record.tombstones_until > now_us and is_prolonged and has_tombstone(record, 'late ' .. id) then
     add_tombstones(record, { 'late ' .. id }, expiry)
   end
 
@@ -205,8 +152,8 @@ local function renew_lease(record, id, lease, ttl)
   return expiry - now_us
 end
 
--- Whether only a minimum hold is left of the lease, and its id was released. An expired lease whose
--- id was not released can be granted again, since nobody else has had the key.
+-- Whether the holder has released this lease, of which only the minimum hold is left. A release
+-- after the lease's own expiry leaves a tombstone instead of HOLD_RELEASED.
 local function is_given_up(record, id, lease)
   return lease.hold == '{{HOLD_RELEASED}}' or (not is_held(lease) and has_tombstone(record, id))
 end
@@ -215,15 +162,17 @@ end
 local function end_lease(record, id, lease)
   if lease.permits then
     remove_shared(record, id, lease)
-    if record.held_permits > 0 and lease.expiry >= record.shared_until then update_shared_until(record) end
+    if record.held_permits > 0 and lease.expiry >= record.shared_until then
+      update_shared_until(record)
+    end
     remember_released(record, id)
   else
     record.expiry, record.dirty = 0, true
   end
 end
 
--- Appends a few holders to the reply, for the caller's diagnostics. They are preceded by the grant
--- time of the first.
+-- Appends to the reply, for the caller's diagnostics: the grant time of the first lease, and then
+-- the holders of a few leases.
 local function append_holders(record, reply)
   local granted_index = #reply + 1
   local function append(lease)
@@ -232,6 +181,7 @@ local function append_holders(record, reply)
   end
 
   if has_exclusive_lease(record) then
+    -- The record has the fields of its exclusive lease.
     append(record)
   elseif record.held_permits > 0 then
     for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, {{MAX_REPLY_HOLDERS}} - 1)) do

@@ -1,4 +1,6 @@
-//! Identifies the scripts.
+//! Names the Lua scripts, so that a caller can pick one from [`Scripts`](super::Scripts).
+//!
+//! A *record* is the Redis string that holds the state of one lock key.
 
 /// An operation that runs as a Lua script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -6,16 +8,19 @@ pub(crate) enum Op {
     Acquire,
     Extend,
     Release,
-    /// Releases a lease that another process may track, and keeps that from reclaiming it.
+    /// Releases a lease that this process does not track, and keeps its holder from restoring it
+    /// after a data loss.
     ReleaseUntracked,
     /// Reads all leases and waiters of one key.
     Inspect,
     /// Reads any number of keys: the exclusive lease of each, or how many permits are taken, and
     /// how many requests wait.
     Summary,
-    /// Sets a TTL on records whose leases expired without a release.
+    /// Garbage collection: sets a Redis TTL on records whose leases expired without a release.
     Sweep,
+    /// Ends the leases of a key by force.
     Revoke,
+    /// Turns an exclusive lease into a read lock, or returns some permits of a semaphore.
     Downgrade,
     /// Replaces an exclusive lease with one for another holder.
     Resume,
@@ -32,29 +37,30 @@ pub(crate) enum Op {
     /// Renews the entry of a process in the registry. After a restart, the server waits for the
     /// registered processes before it grants new leases.
     Heartbeat,
-    /// Reads the manifests of other processes, as far as they have changed.
+    /// Reads the new pieces of other processes' manifests, which list their leases.
     ReadPieces,
     /// Stores leases and releases again, after the server may have lost them.
     ReclaimLeases,
     /// Any number of releases, and of exclusive acquires of one key each. Each is decided
     /// independently, by a fast path or else by the general script.
     Group,
-    /// The same, but it reads and writes the records of free keys with one command each. That needs
-    /// more permissions, and a sweep.
+    /// Like [`Group`](Self::Group), but one command reads all records, and one creates all missing
+    /// ones. That needs more permissions, and sets no Redis TTL, so [`Sweep`](Self::Sweep) has to.
     GroupInBulk,
 }
 
 impl Op {
-    /// How many operations there are.
+    /// How many operations there are. `GroupInBulk` must stay the last.
     pub(crate) const COUNT: usize = Self::GroupInBulk as usize + 1;
 
-    /// Whether the script's keys are records, or are used like them. In a Cluster, the call must
-    /// then also declare the other Redis keys that belong to the same lock key.
+    /// Whether the script's keys stand for lock keys. In a Cluster, the call must then also declare
+    /// the other Redis keys that belong to the same lock key, such as its queue.
     pub(crate) const fn takes_records(self) -> bool {
         !matches!(self, Self::Probe | Self::Fenced | Self::Heartbeat | Self::ReadPieces)
     }
 
-    /// Whether the script reads whether the epoch is open.
+    /// Whether the script reads the epoch's state, which says if the server is still recovering
+    /// from a data loss. In a Cluster, the call must then pass the key of that state.
     pub(crate) const fn reads_epoch(self) -> bool {
         matches!(
             self,

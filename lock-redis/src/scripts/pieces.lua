@@ -1,5 +1,8 @@
--- Reads the revocations and the manifest pieces that the caller lacks, so that it can restore them
--- if the server loses its data. See `heartbeat/manifests.lua`.
+-- Updates the caller's copies of other processes' manifests and of the revoked lease ids, so that
+-- it can restore them if the server loses its data.
+--
+-- A manifest lists the leases of one process. It consists of a head and of numbered pieces, which
+-- never change, so only new ones are read. `heartbeat/manifests.lua` has the stored format.
 --
 -- Keys:
 --   1  the hash of manifests
@@ -7,39 +10,55 @@
 -- Arguments:
 --   1  the time of the last revocation that the caller knows
 --   then two for each process:
---      its name
+--      its name, which begins with its id
 --      the number of its last piece that the caller has
 -- Reply, an array:
 --   1  the time of the last revocation
 --   2  {lease id, expiry} for every revocation, unless the caller is up to date
 --   3  {manifest head, number of the first returned piece, pieces} for each process
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`).
 
-local manifests_key = KEYS[1]
-local revocations, manifests = {}, {}
+local manifests_key, item_expiries_key = KEYS[1], KEYS[2]
+-- The reply has a limited size. The caller gets the remaining pieces in a later call.
 local bytes_left = {{MAX_REPLY_BYTES}}
 
-local last_revocation = redis.call('HGET', manifests_key, 'revoked') or ''
-local entries = last_revocation ~= ARGV[1] and redis.call('ZRANGE', KEYS[2], 0, -1, 'WITHSCORES')
-  or {}
-for i = 1, #entries, 2 do
-  local id = string.match(entries[i], '^revoked (%x+)$')
-  if id then revocations[#revocations + 1] = { id, entries[i + 1] } end
-end
-
-for i = 2, #ARGV, 2 do
-  local head = redis.call('HGET', manifests_key, ARGV[i]) or ''
-  local process_id = string.match(ARGV[i], '^%x*')
-  local pieces = {}
-
-  local first, last = string.match(head, '^[^\n]*%a(%d+)x(%d+)\n')
-  first = math.max(first or 0, ARGV[i + 1] + 1)
-  for number = first, last or 0 do
-    local piece = bytes_left > 0 and redis.call('HGET', manifests_key, process_id .. ' ' .. number)
-    if not piece then break end
-    pieces[#pieces + 1], bytes_left = piece, bytes_left - #piece
+local function read_revocations()
+  local revocations = {}
+  local entries = redis.call('ZRANGE', item_expiries_key, 0, -1, 'WITHSCORES')
+  for i = 1, #entries, 2 do
+    local item, expiry = entries[i], entries[i + 1]
+    local id = string.match(item, '^revoked (%x+)$')
+    if id then table.insert(revocations, { id, expiry }) end
   end
-
-  manifests[#manifests + 1] = { head, first, pieces }
+  return revocations
 end
+
+local function read_manifest(process, last_known_piece)
+  local head = redis.call('HGET', manifests_key, process) or ''
+  local process_id = string.match(process, '^%x*')
+
+  -- The head's first line ends in `<first piece>x<last piece>`, if the manifest has pieces.
+  local first, last = string.match(head, '^[^\n]*%a(%d+)x(%d+)\n')
+  local first_wanted = math.max(first or 0, last_known_piece + 1)
+
+  local pieces = {}
+  for number = first_wanted, last or 0 do
+    if bytes_left <= 0 then break end
+    local piece = redis.call('HGET', manifests_key, process_id .. ' ' .. number)
+    if not piece then break end
+
+    table.insert(pieces, piece)
+    bytes_left = bytes_left - #piece
+  end
+  return { head, first_wanted, pieces }
+end
+
+local last_revocation = redis.call('HGET', manifests_key, 'revoked') or ''
+local revocations = {}
+if last_revocation ~= ARGV[1] then revocations = read_revocations() end
+
+local manifests = {}
+for i = 2, #ARGV, 2 do table.insert(manifests, read_manifest(ARGV[i], ARGV[i + 1])) end
 
 return { last_revocation, revocations, manifests }

@@ -1,10 +1,6 @@
 -- Inlined in `group.lua`. Raises the token floor to `now`, once for the whole batch, so that
--- records with tokens up to `now` may disappear. Sets `floor_state` to what it found:
---
---   'below'      the floor was below `now`, which is thus a valid token for a key without a record
---   'not below'  it was not, and keeps its value
---   'refused'    the command failed
---   'none'       the floor is missing, and only `ensure_floor` may create it
+-- records with tokens up to `now` may disappear. Sets `floor_state`, which that file describes.
+-- With a quarantine, the write has the option `XX`, since only `ensure_floor` may create the floor.
 floor_state = try_call('SET', FLOOR_KEY, now, 'GET'{{xx_option}}{{ttl_option}})
 if not floor_state then
   floor_state = {{missing_floor_state}}

@@ -1,24 +1,33 @@
--- Reads and writes the record of a lock key, and its tombstones.
+-- Reads and writes the record: the Redis string that holds the state of one lock key. Scripts call
+-- `load_record`, change the table that it returns, and end with `save_record`.
 --
 -- The record is a single string, so that no part of it can expire before another:
 --
 --   lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> <extras> <holder>
 --
 --   flag      `+` if there are extras, otherwise `-`
---   epoch     an epoch id (see `epoch.lua`), or dashes
+--   epoch     the id of the epoch in which it was last used (see `server.lua`), or dashes
 --   token     the key's latest fencing token
 --   expiry    until when the exclusive lease blocks the key, or 0 once it is released
---   granted   when it was granted
+--   granted   when that lease was granted
 --   released  the first half of the three ids that were released before `id`, newest last
 --   id        the id of the exclusive lease, which stays after its release
 --   hold      its minimum hold (see `hold.lua`)
 --   extras    `-`, or any of the following, each of which says that other Redis keys are in use:
---               t<latest expiry>                                    tombstones in `:t`
---               q<head>.<tail>.<waiters>.<limit>.<limited waiters>  a queue in `:w`
---               s<permits>.<limit>.<limited leases>.<latest expiry> shared leases in `:s` and `:x`
+--               t<latest expiry>                                    `<record>:t` (`tombstones.lua`)
+--               q<head>.<tail>.<waiters>.<limit>.<limited waiters>  `<record>:w` (`queue.lua`)
+--               s<permits>.<limit>.<limited leases>.<latest expiry> `:s` and `:x` (`shared.lua`)
 --   holder    a description of the exclusive holder, for people
 --
--- The columns before `hold` have fixed widths (see `columns.rs`), so fast paths need not parse.
+-- The columns before `hold` have fixed widths. `{{token}}` expands to the first and last index of
+-- that column, and `{{first hold}}` to one index (see `columns.rs`).
+--
+-- `{{pinned}}` is true if the server may evict keys that have a TTL. Keys in use then get none.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua     now
+--   lifetime.lua  keep_in_use
+--   builder.rs    FLOOR_KEY
 
 -- `now` as a number.
 local now_us = tonumber(now)
@@ -27,7 +36,9 @@ local NO_ID = '{{NO_ID}}'
 local NO_EPOCH = string.sub(NO_ID, 1, {{EPOCH_ID_LEN}})
 local NO_RELEASED_IDS = NO_ID .. string.sub(NO_ID, 1, {{SHORT_ID_LEN}})
 
+-- Each record is parsed only once per script. The index is its Redis key.
 local loaded_records = {}
+-- The token floor (see `read_floor`), once `lease.lua` or `epoch.lua` has read it.
 local cached_floor = nil
 
 -- A value that we did not write belongs to another application, and must be left alone.
@@ -45,16 +56,14 @@ local function checked_read(key, ...)
   return reply
 end
 
--- Returns the parsed record, or an empty one. Whoever changes it sets `dirty`, and saves it later.
+-- Returns the parsed record, or an empty one. Code that changes it sets `dirty`.
 local function load_record(key)
   if loaded_records[key] then return loaded_records[key] end
 
   local record = {
     key = key,
-    -- The latest fencing token.
     last_token = 0,
     epoch_id = NO_EPOCH,
-    -- The `released` column.
     released_ids = NO_RELEASED_IDS,
     -- The exclusive lease.
     id = NO_ID, expiry = 0, granted = 0, hold = '0', holder = '',
@@ -62,51 +71,55 @@ local function load_record(key)
     tombstones_until = 0,
     -- The queue's first and last position, and the number of waiters.
     head = 1, tail = 0, waiter_count = 0,
-    -- The semaphore limit that waiters ask for, and how many of them do.
+    -- The semaphore limit that waiters ask for, and how many waiters ask for one.
     waiter_limit = 0, limited_waiters = 0,
     -- The permits that shared leases hold.
     held_permits = 0,
-    -- Their semaphore limit (0 for none), and how many of them have it.
+    -- The semaphore limit of the shared leases (0 for none), and how many of them have one.
     shared_limit = 0, limited_leases = 0,
     -- When the last shared lease expires.
     shared_until = 0,
   }
 
   local stored = checked_read(key, 'GET', key)
-  if stored then
-    local sub = string.sub
-    local extras
-    record.hold, extras, record.holder = string.match(stored, '^(%w+) (%S+) (.*)$', {{first hold}})
-    record.last_token, record.expiry, record.granted =
-      tonumber(sub(stored, {{token}})),
-      tonumber(sub(stored, {{expiry}})),
-      tonumber(sub(stored, {{granted}}))
-    record.epoch_id, record.released_ids, record.id =
-      sub(stored, {{epoch}}), sub(stored, {{released}}), sub(stored, {{id}})
+  if not stored then
+    loaded_records[key] = record
+    return record
+  end
 
-    if not (record.hold and record.last_token and record.expiry and record.granted
-      and string.find(stored, '^{{MAGIC}} [-+] [%x-]+ %d+ %d+ %d+ [%x-]+ %w'))
-    then
-      fail_as_foreign(key)
+  local sub = string.sub
+  record.epoch_id = sub(stored, {{epoch}})
+  record.last_token = tonumber(sub(stored, {{token}}))
+  record.expiry = tonumber(sub(stored, {{expiry}}))
+  record.granted = tonumber(sub(stored, {{granted}}))
+  record.released_ids = sub(stored, {{released}})
+  record.id = sub(stored, {{id}})
+  local extras
+  record.hold, extras, record.holder = string.match(stored, '^(%w+) (%S+) (.*)$', {{first hold}})
+
+  local is_well_formed = record.hold and record.last_token and record.expiry and record.granted
+    and string.find(stored, '^{{MAGIC}} [-+] [%x-]+ %d+ %d+ %d+ [%x-]+ %w')
+  if not is_well_formed then fail_as_foreign(key) end
+
+  if extras ~= '{{NO_EXTRAS}}' then
+    record.tombstones_until = tonumber(string.match(extras, 't(%d+)') or 0)
+
+    local head, tail, waiter_count, waiter_limit, limited_waiters =
+      string.match(extras, 'q(%d+)%.(%d+)%.(%d+)%.(%d+)%.(%d+)')
+    if head then
+      record.head, record.tail = tonumber(head), tonumber(tail)
+      record.waiter_count = tonumber(waiter_count)
+      record.waiter_limit = tonumber(waiter_limit)
+      record.limited_waiters = tonumber(limited_waiters)
     end
 
-    if extras ~= '{{NO_EXTRAS}}' then
-      record.tombstones_until = tonumber(string.match(extras, 't(%d+)') or 0)
-
-      local head, tail, count, waiting_limit, limited_waiters =
-        string.match(extras, 'q(%d+)%.(%d+)%.(%d+)%.(%d+)%.(%d+)')
-      if head then
-        record.head, record.tail, record.waiter_count = tonumber(head), tonumber(tail), tonumber(count)
-        record.waiter_limit, record.limited_waiters =
-          tonumber(waiting_limit), tonumber(limited_waiters)
-      end
-
-      local permits, limit, limited_leases, latest_expiry =
-        string.match(extras, 's(%d+)%.(%d+)%.(%d+)%.(%d+)')
-      if permits then
-        record.held_permits, record.shared_limit, record.limited_leases, record.shared_until =
-          tonumber(permits), tonumber(limit), tonumber(limited_leases), tonumber(latest_expiry)
-      end
+    local held_permits, shared_limit, limited_leases, shared_until =
+      string.match(extras, 's(%d+)%.(%d+)%.(%d+)%.(%d+)')
+    if held_permits then
+      record.held_permits = tonumber(held_permits)
+      record.shared_limit = tonumber(shared_limit)
+      record.limited_leases = tonumber(limited_leases)
+      record.shared_until = tonumber(shared_until)
     end
   end
 
@@ -114,24 +127,26 @@ local function load_record(key)
   return record
 end
 
--- Returns the record's Redis TTL, and whether it is a short one. That TTL only collects garbage:
--- it never ends before a lease does.
+-- Returns the record's Redis TTL, and whether that is the short TTL of an idle record. The TTL only
+-- collects garbage: it never ends before a lease does.
 local function record_ttl_ms(record)
   local needed_until = math.max(record.expiry, record.shared_until, now_us)
 
-  -- The format lets a script pass such a record to the next holder without renewing its TTL.
-  if record.waiter_count > 0 or (record.expiry > now_us and record.hold ~= '{{HOLD_RELEASED}}') then
-    return string.format('%d', math.max(
-      {{long_ttl_ms}},
-      math.ceil((needed_until - now_us) / 1000) + {{RECORD_MARGIN_MS}}))
+  -- Other scripts may hand a record that is in use to the next holder without renewing its TTL.
+  local has_holder = record.expiry > now_us and record.hold ~= '{{HOLD_RELEASED}}'
+  if record.waiter_count > 0 or has_holder then
+    local needed_ms = math.ceil((needed_until - now_us) / 1000) + {{RECORD_MARGIN_MS}}
+    return string.format('%d', math.max({{long_ttl_ms}}, needed_ms)), false
   end
 
-  -- An idle record stays only to reject delayed duplicates of its requests. But the format does
-  -- not require a reader to use the floor, so a token also stays until the clock passes it.
-  needed_until = math.max(needed_until, math.min(record.last_token, now_us + {{long_ttl_ms}} * 1000))
-  return string.format('%d', math.max(
+  -- An idle record stays only to reject delayed duplicates of its requests. If its token is ahead
+  -- of the clock, it also stays until the clock catches up, for clients that ignore the floor.
+  local token_needed_until = math.min(record.last_token, now_us + {{long_ttl_ms}} * 1000)
+  needed_until = math.max(needed_until, token_needed_until)
+  local ttl_ms = math.max(
     math.ceil((needed_until - now_us) / 1000) + {{idle_ttl_ms}},
-    math.ceil((record.tombstones_until - now_us) / 1000))), true
+    math.ceil((record.tombstones_until - now_us) / 1000))
+  return string.format('%d', ttl_ms), true
 end
 
 -- The token floor is at least the last token of every record that has been deleted. Tokens come
@@ -140,11 +155,14 @@ local function read_floor()
   return tonumber(checked_read(FLOOR_KEY, 'GET', FLOOR_KEY) or '') or 0
 end
 
+-- Writes the record, and renews the TTLs of its queue and its shared leases.
 local function save_record(record)
   local extras = ''
   local ttl_ms, has_short_ttl = record_ttl_ms(record)
 
-  if record.tombstones_until > now_us then extras = string.format('t%d', record.tombstones_until) end
+  if record.tombstones_until > now_us then
+    extras = string.format('t%d', record.tombstones_until)
+  end
   if record.waiter_count > 0 then
     redis.call('PEXPIRE', record.key .. ':w', ttl_ms)
     extras = extras .. string.format('q%d.%d.%d.%d.%d',
@@ -161,15 +179,16 @@ local function save_record(record)
   if extras == '' then flag, extras = '{{NO_EXTRAS}}', '{{NO_EXTRAS}}' end
   local is_pinned = {{pinned}} and math.max(record.expiry, record.shared_until) > now_us
 
-  -- The record may soon expire or be evicted, so the floor must cover its token first. A pinned
-  -- floor is always written, since it may have a TTL from before the eviction policy changed.
+  -- The record may soon expire or be evicted, so the floor must first be raised to its token. A
+  -- pinned floor is always written, to remove a TTL from before the eviction policy changed.
   if {{pinned}} or (has_short_ttl and record.last_token > read_floor()) then
-    redis.call('SET', FLOOR_KEY,
-      string.format('%016d', math.max(record.last_token, read_floor())){{xx_option}}{{ttl_option}})
+    local floor = string.format('%016d', math.max(record.last_token, read_floor()))
+    -- The placeholders append `XX` and `PX <ms>`, where the settings call for them.
+    redis.call('SET', FLOOR_KEY, floor{{xx_option}}{{ttl_option}})
   end
 
-  -- The format lets a script overwrite a record with a grant time in place, so that the next
-  -- lease would inherit the short TTL.
+  -- If a record has a grant time, the format allows a client to write the next lease into it in
+  -- place. That lease would inherit the short TTL, so a free record must have no grant time.
   if record.expiry <= now_us then record.granted = 0 end
 
   local text = string.format('{{MAGIC}} %s %s %016d %016d %016d %s%s %s %s %s',
@@ -185,48 +204,4 @@ end
 
 local function has_exclusive_lease(record)
   return record.expiry > now_us
-end
-
--- Adds an id to the `released` column, which drops the oldest. That is cheaper than a tombstone.
-local function remember_released(record, id)
-  record.released_ids = string.sub(record.released_ids, {{SHORT_ID_LEN}} + 1) .. string.sub(id, 1, {{SHORT_ID_LEN}})
-  record.dirty = true
-end
-
--- Whether the id is one of the last few that were released.
-local function was_released(record, id)
-  if string.find(record.released_ids, string.sub(id, 1, {{SHORT_ID_LEN}}), 1, true) then return true end
-  return record.id == id
-    and (record.expiry == 0 or (record.hold == '{{HOLD_RELEASED}}' and record.expiry <= now_us))
-end
-
--- Tombstones are the members of the sorted set `:t`, scored by expiry:
---
---   <id>          the id was given up, so a delayed duplicate of its acquire must be rejected
---   revoked <id>  the lease was revoked, and must not be reclaimed
---   late <id>     the lease was reclaimed too late (see `late.lua`)
---   <channel>     the ticket for all waiters of one process (see `queue.lua`)
-local function has_tombstone(record, member)
-  local expiry = record.tombstones_until > now_us and redis.call('ZSCORE', record.key .. ':t', member)
-  return expiry and tonumber(expiry) > now_us
-end
-
--- Whether the id was released or given up. Nobody would release a new lease with that id.
-local function is_retired(record, id)
-  return was_released(record, id) or has_tombstone(record, id)
-end
-
-local function add_tombstones(record, members, expiry)
-  local key = record.key .. ':t'
-  expiry = expiry or now_us + {{tombstone_ttl}}
-
-  redis.call('ZREMRANGEBYSCORE', key, '-inf', now)
-  for _, member in ipairs(members) do
-    redis.call('ZADD', key, string.format('%d', expiry), member)
-  end
-
-  -- Another client may use a longer tombstone TTL.
-  record.tombstones_until = math.max(record.tombstones_until, expiry)
-  redis.call('PEXPIRE', key, string.format('%d', math.ceil((record.tombstones_until - now_us) / 1000)))
-  record.dirty = true
 end

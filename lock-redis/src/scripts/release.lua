@@ -1,22 +1,40 @@
 -- Releases a lease or removes a waiter, and grants the key to the next waiters.
 --
 -- Keys:
---   1..n  the records
+--   1..n  the records of the lease's lock keys (see `record.lua`)
 -- Arguments:
---   1  `<id> <kind> `, where the kind is KIND_PLAIN, KIND_TOMBSTONE or KIND_ABANDON
---   2  `<epoch id> <quarantine>` (see `epoch.lua`)
+--   1  `<id> <kind> `, where the kind is one of:
+--        KIND_PLAIN      an ordinary release
+--        KIND_TOMBSTONE  a duplicate of the acquire may be in flight, so the id gets a tombstone
+--        KIND_ABANDON    also, the caller never received the lease, so no minimum hold applies
+--   2  `<epoch id> <quarantine>`, which say whether the server may grant (see `epoch.lua`)
 --   3  the channel of the calling process
--- Replies:
---   {RELEASE_DONE, now}
---   {RELEASE_ALREADY_DONE, now}
---   {RELEASE_UNKNOWN_ID, now}
---   {RELEASE_LOST, now}
+-- Reply: {outcome, now}, where the outcome is one of:
+--   RELEASE_DONE          this call has released the lease
+--   RELEASE_ALREADY_DONE  an earlier call has
+--   RELEASE_UNKNOWN_ID    the server has no trace of the lease
+--   RELEASE_LOST          it has expired, was revoked, or was reclaimed late: restored after a data
+--                         loss, when its key may have had another holder (see `late.lua`)
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua       now
+--   record.lua      now_us, load_record, save_record
+--   tombstones.lua  was_released, has_tombstone, add_tombstones
+--   hold.lua        hold_end, is_held
+--   shared.lua      remove_expired
+--   lease.lua       find_lease, update_lease, end_lease
+--   queue.lua       find_waiter, dequeue
+--   handoff.lua     notify, wake_first_waiter
+--   epoch.lua       hand_off
 
 local id, kind = string.match(ARGV[1], '^(%x+) (%w+) $')
 local epoch_id = string.sub(ARGV[2], 1, {{EPOCH_ID_LEN}})
 local quarantine = string.sub(ARGV[2], {{EPOCH_ID_LEN}} + 2)
+local is_abandoned = kind == '{{KIND_ABANDON}}'
+-- One outcome covers all keys. It stays RELEASE_LOST unless a key shows otherwise.
 local outcome = {{RELEASE_LOST}}
 
+-- Load all records first, so that a foreign value fails the script before it releases anything.
 for _, key in ipairs(KEYS) do remove_expired(load_record(key)) end
 
 for _, key in ipairs(KEYS) do
@@ -27,20 +45,20 @@ for _, key in ipairs(KEYS) do
   local waiter = not lease and find_waiter(record, id)
   if waiter then
     dequeue(record, waiter)
-    -- Only the first waiter of a process polls, so any other would not notice its removal.
-    if kind ~= '{{KIND_ABANDON}}' then notify(waiter.channel, 'look ' .. id) end
+    -- Only the first waiter of a process polls, so any other must be told of its removal.
+    if not is_abandoned then notify(waiter.channel, 'look ' .. id) end
     may_unblock_waiters = true
   end
 
   if not lease or lease.hold == '{{HOLD_RELEASED}}' then
-    -- This may be a retry after a lost reply, so the client needs to know why the lease is gone.
+    -- There is nothing to release. This may be a retry after a lost reply, so find out why.
     if outcome ~= {{RELEASE_DONE}} and (lease or was_released(record, id)) then
       outcome = {{RELEASE_ALREADY_DONE}}
     end
-    if outcome == {{RELEASE_LOST}} and record.id ~= id
-      and not has_tombstone(record, 'revoked ' .. id)
-    then
-      outcome = {{RELEASE_UNKNOWN_ID}}
+    -- An expired exclusive lease leaves its id in the record, and a revoked lease a tombstone.
+    if outcome == {{RELEASE_LOST}} then
+      local is_known = record.id == id or has_tombstone(record, 'revoked ' .. id)
+      if not is_known then outcome = {{RELEASE_UNKNOWN_ID}} end
     end
     if has_tombstone(record, 'late ' .. id) then outcome = {{RELEASE_LOST}} end
 
@@ -49,18 +67,23 @@ for _, key in ipairs(KEYS) do
   elseif not is_held(lease) then
     -- The lease has expired during its minimum hold. It is not marked as released, so that a retry
     -- of this call reports the loss too.
-    may_unblock_waiters = kind == '{{KIND_ABANDON}}'
-    if may_unblock_waiters then end_lease(record, id, lease) end
-    add_tombstones(record, { id }, not may_unblock_waiters and lease.expiry + {{tombstone_ttl}})
+    if is_abandoned then
+      end_lease(record, id, lease)
+      add_tombstones(record, { id })
+      may_unblock_waiters = true
+    else
+      add_tombstones(record, { id }, lease.expiry + {{tombstone_ttl}})
+    end
   else
-    -- After a flush, another process may have reclaimed the lease late without its holder knowing.
-    outcome, may_unblock_waiters =
-      has_tombstone(record, 'late ' .. id) and {{RELEASE_LOST}} or {{RELEASE_DONE}}, true
+    -- The lease is live, but another process may have reclaimed it late without its holder knowing.
+    outcome = has_tombstone(record, 'late ' .. id) and {{RELEASE_LOST}} or {{RELEASE_DONE}}
+    may_unblock_waiters = true
     if kind ~= '{{KIND_PLAIN}}' then add_tombstones(record, { id }) end
 
-    -- The grant time is in the future if the clock has stepped back.
+    -- The key stays blocked for the rest of the minimum hold. If the clock has stepped back, the
+    -- grant time is in the future, and the hold counts from now.
     local held_until = hold_end(lease) - math.max(lease.granted - now_us, 0)
-    if held_until > now_us and kind ~= '{{KIND_ABANDON}}' then
+    if held_until > now_us and not is_abandoned then
       update_lease(record, id, lease, held_until, '{{HOLD_RELEASED}}')
       wake_first_waiter(record)
     else

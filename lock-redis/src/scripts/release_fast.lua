@@ -2,90 +2,101 @@
 -- queue, if neither has a minimum hold. It replies with `now`. Other cases fall through to
 -- `release.lua`, which has the same keys and arguments.
 --
--- This is part of `decide` in `group.lua`, which passes the record's text as `stored`.
+-- This is part of `decide` in `group.lua`, which passes the record's text as `stored`. See
+-- `record.lua` for its format: `{{expiry}}` expands to the first and last index of that column,
+-- and `{{first hold}}` to one index. Times have a fixed width, and are compared as strings.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua  now
 
 local call, sub, match = redis.call, string.sub, string.match
 
-if stored and sub(stored, {{first id}}, {{first hold + 1}}) == ARGV[1]
-  and sub(stored, {{expiry}}) > now
-then
-  local key = KEYS[1]
-  local tombstones, head, tail, count =
+-- This runs once. Each `break` falls through to `release.lua`, before anything is written.
+repeat
+  if not stored then break end
+  local key, caller_channel = KEYS[1], ARGV[3]
+  -- `<id> 0 `, which is also how a record spells a lease without a minimum hold.
+  local id_without_hold = ARGV[1]
+  -- The epoch id and a space. A quarantine would follow that space, and then match no record.
+  local epoch_column = ARGV[2]
+
+  local is_live_holder = sub(stored, {{first id}}, {{first hold + 1}}) == id_without_hold
+    and sub(stored, {{expiry}}) > now
+  if not is_live_holder then break end
+
+  -- The extras must be optional tombstones, followed by a queue without a semaphore limit.
+  local tombstones, head, tail, waiter_count =
     match(stored, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0 ', {{first hold + 2}})
+  if not head or sub(stored, 1, {{first epoch - 1}}) ~= '{{MAGIC}} {{HAS_EXTRAS}} ' then break end
+  if sub(stored, {{first epoch}}, {{last epoch + 1}}) ~= epoch_column then break end
 
-  if head and sub(stored, 1, {{first epoch - 1}}) == '{{MAGIC}} {{HAS_EXTRAS}} '
-    -- The record is from this epoch, and there is no quarantine.
-    and sub(stored, {{first epoch}}, {{last epoch + 1}}) == ARGV[2]
-    -- Any other token may have been reclaimed, and be below the floor, which is not read here.
-    and sub(stored, {{token}}) == sub(stored, {{granted}})
-    and not (tombstones ~= '' and call('ZSCORE', key .. ':t', 'late ' .. sub(stored, {{id}})))
-  then
-    local queue = key .. ':w'
-    local waiter = call('HGET', queue, head)
-    if waiter then
-      -- An exclusive waiter has 0 permits and limit 0 after its channel (see `queue.lua`).
-      -- `channel` and `id` first hold an offset, and then the text.
-      local channel = string.find(waiter, ' 0 0 ', {{WAITER_CHANNEL_START}}, true)
-      local ttl, id = nil, nil
-      if channel then
-        ttl, id = match(waiter, '^(%d+) ()', channel + {{WAITER_MODE_LEN}})
-        channel = sub(waiter, {{WAITER_CHANNEL_START}}, channel - 1)
-      end
+  -- A lease that was reclaimed after a data loss may have a token below the token floor, which is
+  -- not read here. Such a token differs from its grant time, or has the tombstone `late <id>`.
+  local last_token = sub(stored, {{token}})
+  if last_token ~= sub(stored, {{granted}}) then break end
+  if tombstones ~= '' and call('ZSCORE', key .. ':t', 'late ' .. sub(stored, {{id}})) then break end
 
-      local holder_start
-      if id then
-        holder_start = match(waiter, '^ 0 %- ()', id + {{ID_LEN}})
-        id = sub(waiter, id, id + ({{ID_LEN}} - 1))
-      end
+  -- An exclusive waiter without a minimum hold looks like this (see `queue.lua`):
+  --   <ticket expiry> <since> <channel> 0 0 <ttl> <id> 0 - <holder>
+  -- In the patterns, `()` captures an offset.
+  local queue_key = key .. ':w'
+  local waiter = call('HGET', queue_key, head)
+  if not waiter then break end
+  local mode_start = string.find(waiter, ' 0 0 ', {{WAITER_CHANNEL_START}}, true)
+  if not mode_start then break end
+  local ttl, id_start = match(waiter, '^(%d+) ()', mode_start + {{WAITER_MODE_LEN}})
+  if not id_start then break end
+  local holder_start = match(waiter, '^ 0 %- ()', id_start + {{ID_LEN}})
+  if not holder_start then break end
+  local channel = sub(waiter, {{WAITER_CHANNEL_START}}, mode_start - 1)
+  local waiter_id = sub(waiter, id_start, id_start + ({{ID_LEN}} - 1))
 
-      -- Tokens must increase even if the clock does not.
-      local last_token, token = sub(stored, {{token}}), now
-      if last_token >= now then token = string.format('%016d', last_token + 1) end
+  -- The waiter is alive if its own ticket has not expired, or that of its whole process.
+  local has_live_ticket = sub(waiter, 1, {{TIME_LEN}}) > now
+    or (call('ZSCORE', key .. ':t', channel) or 0) - now > 0
+  if not has_live_ticket then break end
 
-      -- As `has_live_ticket` in `queue.lua`.
-      if holder_start and (sub(waiter, 1, {{TIME_LEN}}) > now
-        or (call('ZSCORE', key .. ':t', channel) or 0) - now > 0)
-      then
-        -- As `has_subscriber`.
-        local receivers =
-          select(2, pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)) == false
-            and ({{cluster}} and 0 or 1)
-          or redis.pcall('PUBSUB', 'NUMSUB', channel)[2]
-
-        -- As `serve_waiters` and `publish`: a waiter of another process gets only an offer.
-        if receivers ~= 0 then
-          local message =
-            'grant ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. ARGV[2] .. key
-          if channel ~= ARGV[3] and tonumber(ttl) > {{offer_ttl}} then
-            message, ttl = 'look ' .. id, {{offer_ttl}}
-          end
-
-          pcall(redis.set_repl, redis.REPL_NONE)
-          receivers = redis.pcall('PUBLISH', channel, message)
-          pcall(redis.set_repl, redis.REPL_ALL)
-        end
-
-        -- Nothing has been written so far, so an unreachable waiter can still fall through.
-        if type(receivers) == 'number' and receivers > 0 then
-          call('HDEL', queue, head, id)
-
-          local extras = sub(tombstones, 2) > now and tombstones or ''
-          if count ~= '1' then
-            extras = extras .. 'q' .. head + 1 .. '.' .. tail .. '.' .. count - 1 .. '.0.0'
-          end
-          local record_start = '{{MAGIC}} {{HAS_EXTRAS}} '
-          if extras == '' then
-            record_start, extras = '{{MAGIC}} {{NO_EXTRAS}} ', '{{NO_EXTRAS}}'
-          end
-
-          local new_record = record_start .. ARGV[2]
-            .. token .. ' ' .. string.format('%016d', now + ttl) .. ' ' .. now .. ' '
-            .. sub(stored, {{first released}} + {{SHORT_ID_LEN}}, {{last short_id}})
-            .. id .. ' 0 ' .. extras .. ' ' .. sub(waiter, holder_start)
-          call('SET', key, new_record{{ttl_option}})
-          return now
-        end
-      end
-    end
+  -- Its process must be subscribed. `has_subscriber` in `handoff.lua` explains this check.
+  local _, may_count_subscribers = pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)
+  if may_count_subscribers == false then
+    if {{cluster}} then break end
+  elseif redis.pcall('PUBSUB', 'NUMSUB', channel)[2] == 0 then
+    break
   end
-end
+
+  -- Tokens must increase even if the clock does not.
+  local token = now
+  if last_token >= now then token = string.format('%016d', last_token + 1) end
+
+  -- Another process may be dead, so its waiter gets only an offer: a short lease that it extends.
+  local message =
+    'grant ' .. waiter_id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. epoch_column .. key
+  if channel ~= caller_channel and tonumber(ttl) > {{offer_ttl}} then
+    message, ttl = 'look ' .. waiter_id, {{offer_ttl}}
+  end
+
+  -- The message must not reach replicas, whose subscribers are not counted here.
+  pcall(redis.set_repl, redis.REPL_NONE)
+  local receivers = redis.pcall('PUBLISH', channel, message)
+  pcall(redis.set_repl, redis.REPL_ALL)
+  if type(receivers) ~= 'number' or receivers <= 0 then break end
+
+  call('HDEL', queue_key, head, waiter_id)
+
+  -- `tombstones` is empty, or `t<expiry of the last one>`.
+  local extras = sub(tombstones, 2) > now and tombstones or ''
+  if waiter_count ~= '1' then
+    extras = extras .. 'q' .. (head + 1) .. '.' .. tail .. '.' .. (waiter_count - 1) .. '.0.0'
+  end
+  local record_start = '{{MAGIC}} {{HAS_EXTRAS}} '
+  if extras == '' then record_start, extras = '{{MAGIC}} {{NO_EXTRAS}} ', '{{NO_EXTRAS}}' end
+
+  -- The holder's id follows the released ids, so one slice drops the oldest and adds the holder's.
+  local released_ids = sub(stored, {{first released}} + {{SHORT_ID_LEN}}, {{last short_id}})
+  local expiry = string.format('%016d', now + ttl)
+  local new_record = record_start .. epoch_column .. token .. ' ' .. expiry .. ' ' .. now .. ' '
+    .. released_ids .. waiter_id .. ' 0 ' .. extras .. ' ' .. sub(waiter, holder_start)
+  -- The placeholder appends `PX <ms>`, unless keys in use get no TTL.
+  call('SET', key, new_record{{ttl_option}})
+  return now
+until true

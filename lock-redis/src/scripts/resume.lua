@@ -1,21 +1,32 @@
--- Completes a handover: replaces an exclusive lease with a new one that has a greater token. The
--- key is never free in between, and the waiters of this epoch keep their positions.
+-- Completes a handover, in which one process detaches an exclusive lease and another resumes it.
+-- The lease is replaced by a new one with a greater token. The key is never free in between, and
+-- the waiters keep their positions.
 --
 -- Keys:
---   1  the record
+--   1  the record of the lock key (see `record.lua`)
 -- Arguments (as in `acquire.lua`, except for 4):
---   1  the new lease's claim
+--   1  the new lease's claim: `<id> <minimum hold> - <holder>`
 --   2  its TTL
 --   3  `lh1 - <epoch id>`
 --   4  the id of the lease to replace
 --   5  ignored
---   6  the quarantine (see `epoch.lua`)
+--   6  the quarantine: a time while the server grants nothing after a data loss (see `epoch.lua`)
 -- Replies:
 --   {ACQUIRE_GRANTED, now, token, TTL}
 --   {ACQUIRE_HELD, now, REASON_LEASE, ''} if there is no such lease to replace
 --   {ACQUIRE_HELD, now, REASON_QUARANTINE, retry after}
 --   {ACQUIRE_ID_REUSED}
 --   {ACQUIRE_WRONG_EPOCH}
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua       now
+--   record.lua      now_us, load_record, save_record
+--   tombstones.lua  has_tombstone, is_retired, add_tombstones
+--   hold.lua        is_held
+--   shared.lua      remove_expired
+--   lease.lua       next_token, grant, find_lease, renew_lease, is_given_up
+--   handoff.lua     wake_first_waiter
+--   epoch.lua       grant_blocker, ensure_floor, enter_epoch
 
 local request = { ttl = tonumber(ARGV[2]) }
 local old_id = ARGV[4]
@@ -29,21 +40,25 @@ local function save_and_reply(reply)
   return reply
 end
 
+-- The new id must be unused, unless this is a retry and finds its own exclusive lease.
 local new_lease = find_lease(record, request.id)
-if new_lease and (new_lease.permits or is_given_up(record, request.id, new_lease))
-  or not new_lease and is_retired(record, request.id)
-then
-  return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
+local is_id_reused
+if new_lease then
+  is_id_reused = new_lease.permits or is_given_up(record, request.id, new_lease)
+else
+  is_id_reused = is_retired(record, request.id)
 end
+if is_id_reused then return save_and_reply({ {{ACQUIRE_ID_REUSED}} }) end
 
--- During a quarantine, the old lease may have been resumed already, in writes that were lost.
+-- During a quarantine, the old lease may have been resumed already, in writes that were lost. A
+-- missing token floor reveals a flush, which the client has yet to learn of.
 local epoch_id = string.sub(ARGV[3], {{first epoch}})
-local blocker = grant_blocker({ record }, epoch_id, ARGV[6])
-if blocker == 'EPOCH' or not (blocker or ensure_floor(epoch_id)) then
+local blocker, quarantine_end = grant_blocker({ record }, epoch_id, ARGV[6])
+if blocker == 'wrong epoch' or (not blocker and not ensure_floor(epoch_id)) then
   return save_and_reply({ {{ACQUIRE_WRONG_EPOCH}} })
 end
-if blocker then
-  return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, blocker - now_us })
+if blocker == 'quarantine' then
+  return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, quarantine_end - now_us })
 end
 
 -- This is a retry after a lost reply.
@@ -52,13 +67,14 @@ if new_lease then
   return save_and_reply({ {{ACQUIRE_GRANTED}}, now, string.format('%d', new_lease.token), ttl })
 end
 
--- Another process may have reclaimed the old lease late, from a manifest older than the `detach`.
+-- After a data loss, another process may have restored the old lease too late (see `late.lua`).
+-- The key may then have had another holder, so that lease can't be resumed.
 local old_lease = not has_tombstone(record, 'late ' .. old_id) and find_lease(record, old_id)
 if not is_held(old_lease) or old_lease.permits then
   return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_LEASE}}, '' })
 end
 
--- The epoch id protects the new lease from reclaims (see `has_new_lease` in `reclaim.lua`).
+-- With this epoch's id in the record, no reclaim can displace the new lease (see `restore.lua`).
 enter_epoch(record, epoch_id)
 request.epoch_id = record.epoch_id
 
@@ -66,5 +82,6 @@ local token = next_token({ record }, epoch_id)
 add_tombstones(record, { old_id })
 grant(record, request, token)
 
+-- The first waiter plans to retry when the old lease would have expired.
 if record.waiter_count > 0 and record.expiry < old_lease.expiry then wake_first_waiter(record) end
 return save_and_reply({ {{ACQUIRE_GRANTED}}, now, string.format('%d', token), request.ttl })

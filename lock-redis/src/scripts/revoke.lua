@@ -1,50 +1,81 @@
--- Removes live leases of a key, including minimum holds, and grants it to the next waiters.
+-- Revokes the live leases of a key, including minimum holds, and grants it to the next waiters.
 --
 -- Keys:
---   1  the record
+--   1  the record of the lock key (see `record.lua`)
 -- Arguments:
 --   1  the epoch id
---   2  the quarantine (see `epoch.lua`)
---   3  the channel for revocations
---   4  the token of the one lease to remove, or empty for all
+--   2  the quarantine; these two say whether the server may grant (see `epoch.lua`)
+--   3  the channel on which holders learn of revocations
+--   4  the token of the one lease to revoke, or empty for all
 -- Reply:
 --   {how much longer the leases would have lasted, their ids...}
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   record.lua      now_us, NO_ID, load_record, save_record, has_exclusive_lease
+--   tombstones.lua  remember_released
+--   shared.lua      read_shared, remove_shared, remove_expired, update_shared_until
+--   lease.lua       find_lease
+--   epoch.lua       hand_off
+--   ban.lua         ban_reclaims
+
+local epoch_id, quarantine, channel = ARGV[1], ARGV[2], ARGV[3]
+local only_token = tonumber(ARGV[4])
 
 local record = load_record(KEYS[1])
 remove_expired(record)
-
-local only_token = tonumber(ARGV[4])
 local latest_expiry = math.max(record.expiry, record.shared_until, now_us)
-local ids = {}
 
-if has_exclusive_lease(record) and (only_token or record.last_token) == record.last_token then
-  ids[1] = record.id
+-- Each of these three returns the ids that it has revoked.
+
+local function revoke_exclusive()
+  local id = record.id
   -- A lease that was released during its minimum hold must still count as released.
-  if record.hold == '{{HOLD_RELEASED}}' then remember_released(record, record.id) end
+  if record.hold == '{{HOLD_RELEASED}}' then remember_released(record, id) end
   record.id, record.expiry, record.hold = NO_ID, 0, '0'
-  -- In the format `lh1`, a reclaim need not read the tombstone, but must yield to a greater token.
+
+  -- The holder may try to restore the lease after a data loss. Not every client checks the
+  -- tombstone then, but all give up if the key has a greater token.
   record.last_token = record.last_token + 1
-elseif record.held_permits > 0 and only_token then
+  return { id }
+end
+
+-- Also sets `latest_expiry` to the expiry of that lease.
+local function revoke_shared_with_token(token)
   for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, -1)) do
-    if (read_shared(record, id) or {}).token == only_token then
+    local candidate = read_shared(record, id)
+    if candidate and candidate.token == token then
       local lease = find_lease(record, id)
-      ids[1], latest_expiry = id, lease.expiry
+      latest_expiry = lease.expiry
       remove_shared(record, id, lease)
       if record.held_permits > 0 then update_shared_until(record) end
-      break
+      return { id }
     end
   end
-elseif record.held_permits > 0 then
-  ids = redis.call('ZRANGE', record.key .. ':x', 0, -1)
+  return {}
+end
+
+local function revoke_all_shared()
+  local ids = redis.call('ZRANGE', record.key .. ':x', 0, -1)
   redis.call('DEL', record.key .. ':s', record.key .. ':x')
   record.held_permits, record.shared_limit, record.limited_leases, record.shared_until = 0, 0, 0, 0
+  return ids
+end
+
+local ids = {}
+if has_exclusive_lease(record) and (not only_token or only_token == record.last_token) then
+  ids = revoke_exclusive()
+elseif record.held_permits > 0 and only_token then
+  ids = revoke_shared_with_token(only_token)
+elseif record.held_permits > 0 then
+  ids = revoke_all_shared()
 end
 
 if #ids > 0 then
-  ban_reclaims(record, ids, latest_expiry, ARGV[3], ' ' .. record.key)
-  hand_off(record, ARGV[1], ARGV[2])
+  ban_reclaims(record, ids, latest_expiry, channel, ' ' .. record.key)
+  hand_off(record, epoch_id, quarantine)
 end
-
 if record.dirty then save_record(record) end
-table.insert(ids, 1, latest_expiry - now_us)
-return ids
+
+local reply = ids
+table.insert(reply, 1, latest_expiry - now_us)
+return reply

@@ -1,34 +1,40 @@
--- The fast path of `summary.lua`, with the same keys and reply. A record without extras needs no
--- parsing, unless its minimum hold outlasts its lease. If any key has another value, the whole call
--- falls through.
+-- The fast path of `summary.lua`, with the same keys and reply. It slices the fixed columns of each
+-- record (see `record.lua`) instead of parsing it: `{{expiry}}` expands to the first and last index
+-- of that column. If any record is not simple enough, the whole call falls through.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   clock.lua  now
 
-local fast_reply = { now }
 local try_call, sub = redis.pcall, string.sub
 
-for i, key in ipairs(KEYS) do
+-- Returns nil if the record has to be parsed.
+local function summarize_simple(key)
   local stored = try_call('GET', key)
-  if not stored then
-    fast_reply[i + 1] = {{SUMMARY_NONE}}
-  elseif type(stored) == 'string'
-    and sub(stored, 1, {{first epoch - 1}}) == '{{MAGIC}} {{NO_EXTRAS}} '
-    and not string.find(stored, '^0%d', {{first hold}})
-  then
-    fast_reply[i + 1] = {{SUMMARY_NONE}}
-    if sub(stored, {{expiry}}) > now then
-      local hold, holder = string.match(stored, '^(%w+) %- (.*)$', {{first hold}})
-      fast_reply[i + 1] = {
-        {
-          0, 0,
-          sub(stored, {{token}}), sub(stored, {{expiry}}), sub(stored, {{granted}}),
-          hold, holder,
-        },
-        0, 0, 0,
-      }
-    end
-  else
-    fast_reply = nil
-    break
-  end
+  if not stored then return {{SUMMARY_NONE}} end
+
+  -- Extras are waiters, shared leases and tombstones.
+  local has_no_extras =
+    type(stored) == 'string' and sub(stored, 1, {{first epoch - 1}}) == '{{MAGIC}} {{NO_EXTRAS}} '
+  if not has_no_extras then return nil end
+
+  -- A leading zero marks a minimum hold that outlasts its lease (see `hold.lua`).
+  if string.find(stored, '^0%d', {{first hold}}) then return nil end
+
+  -- Times have a fixed width, so they compare as strings.
+  local expiry = sub(stored, {{expiry}})
+  if expiry <= now then return {{SUMMARY_NONE}} end
+
+  -- An exclusive lease has 0 permits and limit 0. No permits are in use, and nobody waits.
+  local hold, holder = string.match(stored, '^(%w+) %- (.*)$', {{first hold}})
+  local lease = { 0, 0, sub(stored, {{token}}), expiry, sub(stored, {{granted}}), hold, holder }
+  return { lease, 0, 0, 0 }
 end
 
-if fast_reply then return fast_reply end
+local fast_reply = { now }
+for i, key in ipairs(KEYS) do
+  local summary = summarize_simple(key)
+  if not summary then break end
+  fast_reply[i + 1] = summary
+end
+
+if #fast_reply == #KEYS + 1 then return fast_reply end

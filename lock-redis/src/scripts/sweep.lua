@@ -2,9 +2,15 @@
 -- were created in bulk have none, and would otherwise stay forever after their holder crashed.
 --
 -- Keys:
---   1..n  the records (for a Cluster, see `KEY_NAMES_IN_CLUSTER` in `mod.rs`)
+--   1..n  the records (see `record.lua`). In a Cluster, they are passed as arguments instead,
+--         followed by the token floor of each one's slot.
 -- Reply:
 --   the number of records that were updated
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   record.lua  load_record, save_record, has_exclusive_lease
+--   shared.lua  remove_expired
+--   builder.rs  FLOOR_KEY
 
 local swept_count = 0
 for i, key in ipairs(KEYS) do

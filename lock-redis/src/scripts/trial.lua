@@ -2,39 +2,51 @@
 -- forbids one then fails when the client connects, and not halfway through a later script.
 --
 -- Keys:
---   1     a record that does not exist
+--   1     a Redis key that does not exist
 --   2..n  ignored; the client may declare keys of other slots, to detect a sharded server
 -- Arguments:
---   1  the epoch id, or empty if scripts don't read it from `INFO`
+--   1  the epoch id, which begins with the start of the server's `run_id` (see `server.lua`), or
+--      empty if scripts don't read it from `INFO`
 -- Reply, a flat array with any of these pairs:
 --   a rejected command, the error message
 --   'PROXY', a reason   scripts run on another server than the one that the client has identified
 --   'BULK', a command   it may be forbidden, but only the bulk variant of `group.lua` needs it
+--
+-- Rust fills in each `{{placeholder}}` (see `mod.rs`).
 
 local rejections = {}
 
-local function try_command(...)
-  local reply = redis.pcall(...)
-  if type(reply) ~= 'table' or not reply.err then return reply end
-
-  table.insert(rejections, (...))
-  table.insert(rejections, reply.err)
+local function reject(subject, reason)
+  table.insert(rejections, subject)
+  table.insert(rejections, reason)
 end
 
-try_command('TIME')
+-- Returns the command's reply, or nil if it was rejected.
+local function try_command(command, ...)
+  local reply = redis.pcall(command, ...)
+  if type(reply) ~= 'table' or not reply.err then return reply end
 
-if ARGV[1] ~= '' then
+  reject(command, reply.err)
+end
+
+-- Checks that scripts can identify the server. A failure replaces any earlier rejection.
+local function check_run_id(epoch_id)
   local info = try_command('INFO', 'server')
-  local run_id = info and string.match(info, 'run_id:(%x+)')
-  if info and not run_id then
+  if not info then return end
+
+  local run_id = string.match(info, 'run_id:(%x+)')
+  local expected_start = string.sub(epoch_id, 1, {{EPOCH_HALF_LEN}})
+  if not run_id then
     rejections = { 'INFO', 'no run_id' }
-  elseif info
-    and string.sub(run_id, 1, {{EPOCH_HALF_LEN}}) ~= string.sub(ARGV[1], 1, {{EPOCH_HALF_LEN}})
-  then
+  elseif string.sub(run_id, 1, {{EPOCH_HALF_LEN}}) ~= expected_start then
     rejections = { 'PROXY', 'another run_id' }
   end
 end
 
+try_command('TIME')
+if ARGV[1] ~= '' then check_run_id(ARGV[1]) end
+
+-- None of these keys exists, so the writes have no effect.
 local record, hash, sorted_set = KEYS[1], KEYS[1] .. ':w', KEYS[1] .. ':x'
 try_command('GET', record)
 try_command('SET', record, '', 'XX')
@@ -54,10 +66,9 @@ try_command('ZREMRANGEBYSCORE', sorted_set, 0, 0)
 
 -- These are only checked against the ACL, since running `MSETNX` would store a value.
 for _, command in ipairs({ { 'MGET', record }, { 'MSETNX', record, '' }, { 'SCAN', '0' } }) do
-  if select(2, pcall(redis.acl_check_cmd, unpack(command))) ~= true then
-    table.insert(rejections, 'BULK')
-    table.insert(rejections, command[1])
-  end
+  -- Some servers lack `acl_check_cmd`, hence the `pcall`.
+  local _, is_allowed = pcall(redis.acl_check_cmd, unpack(command))
+  if is_allowed ~= true then reject('BULK', command[1]) end
 end
 
 return rejections

@@ -1,13 +1,18 @@
--- The heartbeat of a client process: its keys, arguments and shared state. `main.lua` has the steps
--- and the replies.
+-- The keys, arguments and shared state of the heartbeat script. It consists of the files in this
+-- folder, with this one first. `main.lua` has the steps and the replies.
 --
--- A heartbeat renews the process's entry in the registry, which lists who may hold leases. A new
--- epoch (see `server.lua`) stays closed until each listed process has reclaimed its leases, or can
--- no longer hold one that the server lacks. The server can lose the registry too, so processes keep
--- copies of it, and bring them to the new epoch.
+-- A heartbeat renews a client process's entry in the registry, which lists who may hold leases.
+-- After a restart, failover or flush, the server begins a new epoch. That stays closed to new locks
+-- (the quarantine) until each listed process has reclaimed its leases, by storing them again, or
+-- can no longer hold any. For an absent process, others reclaim the leases that its manifest lists.
+-- The server can lose the registry and the manifests too, so processes keep copies of them, and
+-- upload those to the new epoch.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
+--   ../clock.lua  now
 
 -- A string: `<epoch id> <start> <closed until, or 0 if open>`, in a Cluster followed by the time of
--- the write. An operator may set it to `open`. Other scripts know this key as `EPOCH_KEY`.
+-- the write. An operator may set it to `open`. Other scripts call this key `EPOCH_KEY`.
 local epoch_key = KEYS[1]
 -- A sorted set of processes, scored by the time until which they may hold leases.
 local registry_key = KEYS[2]
@@ -21,17 +26,41 @@ local item_expiries_key = KEYS[6]
 -- `now` as a number.
 local now_us = tonumber(now)
 
+-- Parses what the caller knows of this epoch. The text is one of these, which give the `kind`:
+--
+--   <start>       'same': an earlier heartbeat has returned this `start`
+--   new           it knows nothing yet
+--   back          it returns to this server from a later epoch
+--   kept <start>  the epoch was open before the registry moved to another Cluster slot
+--
+-- After such a move, these may follow:
+--
+--   as <earlier_id>  it knew the epoch under this id, so it may be a different epoch
+--   after <flushes>  the server's flush count at its last heartbeat
+local function parse_known_epoch(text)
+  local start = string.match(text, '^%d+')
+  return {
+    kind = start and 'same' or string.match(text, '^%a+'),
+    start = start or string.match(text, '^kept (%d+)'),
+    earlier_id = string.match(text, ' as (%x+)'),
+    flushes = tonumber(string.match(text, ' after (%d+)$') or ''),
+  }
+end
+
+-- Three lists follow the 29 fixed arguments. Each of their items has three arguments:
+--
+--   manifest pieces to upload          process, number, text
+--   the caller's copy of the registry  process, TTL (negative if it has expired), manifest head
+--   entries that it has seen removed   the same
+local removal_count, piece_count = ARGV[28], ARGV[29]
+local pieces_index = 30
+local copy_index = pieces_index + 3 * piece_count
+local removals_index = #ARGV + 1 - 3 * removal_count
+
+-- The process that sends this heartbeat. "It" means that process.
 local caller = {
   epoch_id = ARGV[1],
-  -- What it knows about this epoch:
-  --   <start>       the start that an earlier heartbeat has returned
-  --   new           nothing yet
-  --   back          it returns to this server from a later epoch
-  --   kept <start>  the epoch was open before the registry moved to another Cluster slot
-  -- After such a move, these may follow:
-  --   as <epoch id>    it knew the epoch under this id, so it may be a different epoch
-  --   after <flushes>  the server's flush count at its last heartbeat
-  known_epoch = ARGV[2],
+  known_epoch = parse_known_epoch(ARGV[2]),
   name = ARGV[3],
   -- The expiry of its entry, if this call may shorten that entry.
   registered_until = ARGV[4],
@@ -48,9 +77,9 @@ local caller = {
   --   all       yes
   --   a number  yes, but a summary will do if there are more entries than that
   read_limit = ARGV[9],
-  -- The head of its manifest from `<number>` on, or empty if it does not use manifests.
+  -- The head of its manifest (see `manifests.lua`) from `<number>` on, or empty if it has none.
   manifest_tail = ARGV[10],
-  -- The `<setup>` for that head, if the server has no replicas and if it has some.
+  -- The `<setup>` for that head, such as `sentinels`, for a server without and with replicas.
   setup = ARGV[11],
   setup_with_replicas = ARGV[12],
   -- A line `<manifest number> <process>` for each absent process whose leases it has reclaimed.
@@ -61,9 +90,9 @@ local caller = {
   revocations = ARGV[15],
   -- `<epoch> <time>` of its copy of the whole registry, or empty if it has none.
   copy_origin = ARGV[16],
-  -- What it remembers of a large fleet (see `fleet.lua`).
+  -- What it knows of a registry that was too large to copy (see `update_unnamed` in `fleet.lua`).
   fleet_summary = ARGV[17],
-  -- How long its assignment to reclaim for absent processes would last (see `absent.lua`).
+  -- How long it would get to reclaim for absent processes (see `assignment.lua`).
   assignment_ttl = ARGV[18],
   -- Whether that work has made progress since its last call.
   has_progressed = ARGV[19] == '1',
@@ -74,43 +103,37 @@ local caller = {
   followed_since = tonumber(ARGV[21]),
   -- Whether its Sentinels have failed over since it last saw an open epoch.
   has_failed_over = ARGV[22] == '1',
-  -- Empty, or `<how long ago its copy of the registry was read> <the registry's lag then>`.
+  -- Empty, or `<how long ago its copy of the registry was read> <the lag then>` (see `lag.lua`).
   copy_age = ARGV[23],
   -- The start of the names of the channels for registry entries (see `listeners.lua`).
   channel_prefix = ARGV[24],
-  -- The TTL of its entry so far. A longer one is published there.
+  -- The TTL of its entry so far. A longer one is published on those channels.
   previous_ttl = tonumber(ARGV[25]),
   -- Whether the new pieces of its manifest must be published too.
   publishes_pieces = ARGV[26] == '1',
   -- Whether it only sends queries. Its settings may differ from those of the holders.
   only_queries = ARGV[27] == '1',
-  -- The index of the removed entries that it has seen, which are the last `ARGV[28]` entries of its
-  -- copy of the registry.
-  removals_index = #ARGV + 1 - 3 * ARGV[28],
-  -- The manifest pieces that it uploads, by process and number. `ARGV[29]` is their count, and each
-  -- has three arguments: process, number and text.
+  -- Whether it has sent a copy of the registry that has entries.
+  has_copy = copy_index ~= removals_index,
+  -- The manifest pieces that it uploads, as `pieces[process][number]`.
   pieces = {},
-  -- The index at which its copy of the registry begins. Each entry has three arguments: process,
-  -- the entry's TTL, and manifest head. The TTL is negative if the entry has expired since it was
-  -- read.
-  copy_index = 30 + 3 * ARGV[29],
 }
 
-for i = 30, caller.copy_index - 1, 3 do
+for i = pieces_index, copy_index - 1, 3 do
   local process, number, text = ARGV[i], tonumber(ARGV[i + 1]), ARGV[i + 2]
   caller.pieces[process] = caller.pieces[process] or {}
   caller.pieces[process][number] = text
 end
 
-do
-  local knows, flushes = string.match(caller.known_epoch, '^(.+) after (%d+)$')
-  caller.known_epoch, caller.flushes = knows or caller.known_epoch, tonumber(flushes or '')
-end
-
--- What the steps learn from `INFO`.
+-- What `INFO` says about the server. `info.lua` lists the fields.
 local server = {}
--- Both are strings, as stored in `epoch_key`.
+
+-- The epoch's state, as strings in the format of `epoch_key`. `epoch.lua` sets both.
 local epoch_start, closed_until
+
+local function is_open()
+  return closed_until == '0'
+end
 
 -- For the reply: pairs of an absent process and the manifest head that the caller should reclaim.
 local to_reclaim = {}

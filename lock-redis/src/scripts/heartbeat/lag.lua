@@ -1,85 +1,110 @@
--- Keeps registry entries from expiring during the time that nobody has seen.
+-- Keeps the registry's entries from expiring too early after a data loss.
 --
--- The newest registry that a new epoch gets, from its own data or from a copy, is older than the
--- data loss. A process in it may have renewed its entry in between. Every entry therefore lasts
--- longer by that time, the lag, which shrinks whenever a newer registry arrives. The stored
--- expiries don't include it, so a registry that has a lag counts as that much older in the next
--- epoch.
+-- The registry lists the processes that may hold leases, each with an expiry. After a restart,
+-- failover or flush, a new epoch gets it from the server's surviving data or from a client's copy.
+-- Even the newest of those is older than the loss, and a process may have renewed its entry in
+-- between. So every entry lasts longer by that gap, the lag:
 --
--- The last process to die leaves an entry that no heartbeat removes. So that it does not delay a
--- restart hours later, a registry from long before that restart has no lag.
+--   lag = time of the data loss - time of the newest known registry
 --
--- This uses one field of `manifests_key`, which only counts in the epoch that it names:
+-- The lag shrinks when a newer copy arrives. Stored expiries don't include it. If yet another epoch
+-- begins, it therefore dates this registry back by the lag.
 --
---   lag  `<epoch start> <server start if that was the loss, or 0> <time of the newest registry>`
+-- One field of `manifests_key` has the inputs, and only counts in the epoch that it names:
+--
+--   lag  `<epoch start> <restart_time> <newest_registry_time>`
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
+--   arguments.lua  manifests_key, now_us, caller, server, epoch_start
 
-local server_start, newest_registry = 0, 0
+-- The stored value of a time that is not known. It is earlier than any other.
+local UNKNOWN_TIME = 0
+
+-- When the server started, if it is known that this lost the data.
+local restart_time = UNKNOWN_TIME
+local newest_registry_time = UNKNOWN_TIME
 -- The latest possible time of the data loss, and the lag. Both are 0 in an open epoch.
 local lost_at, lag = 0, 0
 
 -- When the server's process started, give or take a second. Nil if the server hides that.
 local function read_start_time()
-  local uptime_seconds = not {{stored_epoch_id}}
-    and string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
-  return uptime_seconds and now_us - uptime_seconds * 1000000 or nil
+  if {{stored_epoch_id}} then return nil end
+
+  local uptime_seconds = string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
+  return uptime_seconds and now_us - uptime_seconds * 1000000
 end
 
-local function compute_lag(start)
-  lost_at = server_start > 0 and server_start or tonumber(start)
-  lag = newest_registry > 0 and math.max(lost_at - newest_registry, 0) or 0
+-- Sets `lost_at` and `lag`.
+local function compute_lag()
+  lost_at = tonumber(epoch_start)
+  if restart_time ~= UNKNOWN_TIME then lost_at = restart_time end
 
-  -- `server_start` can't tell, because a restarted server may look promoted.
-  if lag > {{max_restart_lag}} and newest_registry < (read_start_time() or 0) + 1000000 then
-    lag = 0
+  lag = 0
+  if newest_registry_time ~= UNKNOWN_TIME then lag = math.max(lost_at - newest_registry_time, 0) end
+
+  -- The last process to die leaves an entry that no heartbeat removes. So that it does not delay a
+  -- restart hours later, a registry from long before the restart has no lag. `restart_time` is no
+  -- use here, since it is unknown for a restarted server that looks promoted.
+  if lag > {{max_restart_lag}} then
+    -- The start time is exact only to a second.
+    local predates_restart = newest_registry_time < (read_start_time() or UNKNOWN_TIME) + 1000000
+    if predates_restart then lag = 0 end
   end
 end
 
-local function load_lag(start)
-  local stored_start, stored_newest = string.match(redis.call('HGET', manifests_key, 'lag') or '',
-    '^' .. start .. ' (%d+) (%d+)$')
-  server_start, newest_registry = tonumber(stored_start or 0), tonumber(stored_newest or 0)
-  compute_lag(start)
+-- Loads the lag of the epoch that began at `epoch_start`.
+local function load_lag()
+  local stored = redis.call('HGET', manifests_key, 'lag') or ''
+  local stored_restart, stored_newest = string.match(stored, '^' .. epoch_start .. ' (%d+) (%d+)$')
+  restart_time = tonumber(stored_restart or UNKNOWN_TIME)
+  newest_registry_time = tonumber(stored_newest or UNKNOWN_TIME)
+  compute_lag()
 end
 
--- Records a registry that was current at the time `seen`, when it had a lag of `earlier_lag`.
-local function record_registry(seen, earlier_lag)
-  -- It may come from an old primary, from a clock that was ahead, or from this epoch itself.
-  local time = math.min(seen, tonumber(epoch_start)) - earlier_lag
-  -- If it was current while this server was running, the data was lost at an unknown later time.
-  local start = seen < server_start and server_start or 0
-  local has_changed = time > newest_registry or start ~= server_start
+-- Updates the lag for a registry that was read at `current_at`, when its lag was `earlier_lag`.
+local function record_registry_time(current_at, earlier_lag)
+  -- A registry from an old primary, from a clock that was ahead, or from this epoch itself counts
+  -- as no newer than this epoch.
+  local registry_time = math.min(current_at, tonumber(epoch_start)) - earlier_lag
+  -- If the registry was current after the restart, the data was lost at an unknown later time.
+  local new_restart_time = current_at < restart_time and restart_time or UNKNOWN_TIME
+  local has_changed = registry_time > newest_registry_time or new_restart_time ~= restart_time
 
-  server_start, newest_registry = start, math.max(newest_registry, time)
-  compute_lag(epoch_start)
+  restart_time = new_restart_time
+  newest_registry_time = math.max(newest_registry_time, registry_time)
+  compute_lag()
   if has_changed then
     redis.call('HSET', manifests_key, 'lag',
-      string.format('%s %d %d', epoch_start, server_start, newest_registry))
+      string.format('%s %d %d', epoch_start, restart_time, newest_registry_time))
   end
 end
 
--- Begins the lag of a new epoch with its surviving registry.
-local function begin_lag(seen, earlier_lag)
-  -- The time of a promotion is unknown, and so is that of a hidden restart.
-  server_start, newest_registry = not server.may_be_successor and read_start_time() or 0, 0
-  record_registry(seen, earlier_lag)
+-- Begins the lag of a new epoch, with the registry that has survived on the server.
+local function begin_lag(current_at, earlier_lag)
+  -- A promoted server has lost the data at an unknown time, rather than when it started.
+  local start_time = not server.may_be_successor and read_start_time()
+  restart_time, newest_registry_time = start_time or UNKNOWN_TIME, UNKNOWN_TIME
+  record_registry_time(current_at, earlier_lag)
 end
 
+-- Updates the lag for the caller's copy of the registry, if it has sent one.
 local function record_copy_age()
   local age, copy_lag = string.match(caller.copy_age, '^(%d+) (%d+)$')
-  if age then record_registry(now_us - age, tonumber(copy_lag)) end
+  if age then record_registry_time(now_us - age, tonumber(copy_lag)) end
 end
 
--- When an entry with this stored expiry ends.
+-- When an entry with this stored expiry ends. The lag prolongs none beyond `{{unlisted_limit}}`
+-- after the loss, since by then all leases have expired that no manifest lists.
 local function with_lag(expiry)
   return math.max(tonumber(expiry), math.min(expiry + lag, lost_at + {{unlisted_limit}}))
 end
 
--- The lag that was in effect at this time. After the limit, no unlisted lease is left.
+-- The lag that was in effect at this time.
 local function lag_at(time)
   return time < lost_at + {{unlisted_limit}} and lag or 0
 end
 
--- The latest stored expiry of an entry that has ended.
-local function expired_until()
+-- An entry has ended if its stored expiry is at most this.
+local function expiry_cutoff()
   return now_us - lag_at(now_us)
 end

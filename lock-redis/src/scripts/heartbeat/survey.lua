@@ -1,48 +1,65 @@
--- Finds out what a closed epoch is waiting for. The result is a survey:
+-- Finds out which processes the closed epoch after a data loss is still waiting for. `main.lua`
+-- calls `survey_awaited`. Its result is a survey:
 --
---   count        how many processes are awaited
---   names        all of them, or a sample, with the latest expiry last
---   ends         when the wait for them is expected to end
---   extend_from  from when leases may be extended, or a false value if that is unknown
---   due          from when the first of them can be reclaimed for, or nil
---   incomplete   a line `<last stored piece> <process>` for each manifest that lacks pieces
+--   count         how many processes are awaited
+--   names         all of them, or a sample, with the latest expiry last
+--   wait_end      when the wait for them is expected to end
+--   extend_from   from when leases may be extended, because no old primary serves any of these
+--                 processes; false or nil if that is unknown
+--   reclaim_from  from when the leases of the first of them can be restored on its behalf, or nil
+--   incomplete    a line `<last stored piece> <process>` for each manifest that lacks pieces
 --
 -- If every process examined every absent one, the load would be quadratic. So a survey of many
--- processes is stored for a second, in a field of `manifests_key` that is deleted if more arrive:
+-- processes is cached for a second, in a field of `manifests_key` that is deleted if more arrive:
 --
---   extends  `<epoch start> <valid until> <count> <ends> <extend from or 0> <due or 0>`, and the
---            lines of `incomplete`
+--   extends  `<epoch start> <valid until> <count> <wait_end> <extend_from> <reclaim_from>`,
+--            with 0 for a missing time, and then the lines of `incomplete`
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
+--   arguments.lua   awaited_key, manifests_key, now_us, caller, epoch_start, to_reclaim, to_upload
+--   registry.lua    read_entries
+--   absent.lua      is_in_renewal_pause, unknown_process_deadline, examine_absent
+--   assignment.lua  read_assignment, assign_to_caller, offer_reclaim
 
 -- Every heartbeat examines up to this many processes itself.
 local SAMPLE_SIZE = 5
 
--- Takes a flat array of processes and their expiries, and reads nothing else.
+-- A survey without any examination. `entries` alternates between processes and their expiries, in
+-- the order of expiry.
 local function list_awaited(entries)
-  local survey = { count = #entries / 2, names = {}, wait_end = tonumber(entries[#entries] or 0) }
+  local latest_expiry = tonumber(entries[#entries] or 0)
+  local survey = { count = #entries / 2, names = {}, wait_end = latest_expiry }
   for i = 1, #entries, 2 do survey.names[#survey.names + 1] = entries[i] end
   return survey
 end
 
--- Examines each of these processes, and assigns the due ones to the caller if it is its turn.
-local function examine_all(entries, own_manifest, assignment)
+-- The later of two times, or false if either is unknown.
+local function later_if_known(first, second)
+  return first and second and math.max(first, second)
+end
+
+-- Examines each of these processes. If the caller may have the assignment to reclaim for absent
+-- processes (see `assignment.lua`), it gets those that are ready for that.
+local function survey_processes(entries, own_manifest, assignment)
   local survey = {
     names = {},
     wait_end = 0,
     extend_from = unknown_process_deadline(own_manifest),
     incomplete = {},
   }
-  -- A caller that has just returned gets the time to upload its pieces, even after the limit.
-  local is_uploading = caller.copy_index < caller.removals_index or next(caller.pieces)
+  -- A caller that has just returned gets the time to upload the pieces of others' manifests, even
+  -- if the wait for those processes is over.
+  local is_uploading = caller.has_copy or next(caller.pieces)
 
   for i = 1, #entries, 2 do
     local process = entries[i]
     local absent = examine_absent(process, entries[i + 1], assignment, is_uploading)
 
-    if absent.wait_end > now_us or absent.manifest or absent.last_piece then
+    local is_still_awaited = absent.wait_end > now_us or absent.manifest or absent.last_piece
+    if is_still_awaited then
       survey.names[#survey.names + 1] = process
       survey.wait_end = math.max(survey.wait_end, absent.wait_end)
-      survey.extend_from =
-        survey.extend_from and absent.old_primary_until and math.max(survey.extend_from, absent.old_primary_until)
+      survey.extend_from = later_if_known(survey.extend_from, absent.old_primary_until)
     end
 
     if absent.last_piece then
@@ -50,7 +67,7 @@ local function examine_all(entries, own_manifest, assignment)
     end
 
     if absent.manifest then
-      survey.reclaim_from = math.min(survey.reclaim_from or absent.reclaim_from, absent.reclaim_from)
+      survey.reclaim_from = math.min(survey.reclaim_from or math.huge, absent.reclaim_from)
       if assignment.is_available then offer_reclaim(process, absent, own_manifest) end
     end
   end
@@ -61,21 +78,27 @@ local function examine_all(entries, own_manifest, assignment)
 end
 
 local function store_survey(survey)
-  local valid_until = survey.reclaim_from and now_us + {{renewal_pause}}
-    or math.min(now_us + {{renewal_pause}}, survey.wait_end)
+  -- Unless a reclaim is outstanding, the epoch may open at `wait_end`, which needs a new survey.
+  local valid_until = now_us + {{renewal_pause}}
+  if not survey.reclaim_from then valid_until = math.min(valid_until, survey.wait_end) end
+
   local head = string.format('%s %d %d %d %d %d', epoch_start, valid_until, survey.count,
     survey.wait_end, survey.extend_from or 0, survey.reclaim_from or 0)
   local lines = table.concat(survey.incomplete, '\n')
   redis.call('HSET', manifests_key, 'extends', head .. '\n' .. lines)
 end
 
--- Returns the stored survey with the names of this sample, unless the caller needs a new one.
+-- Returns the cached survey with the names of this sample, or nil if the caller needs a new one.
 local function load_survey(sample, assignment)
-  local valid_until, count, ends, extend_from, due, incomplete =
-    string.match(redis.call('HGET', manifests_key, 'extends') or '',
-      '^' .. epoch_start .. ' (%d+) (%d+) (%d+) (%d+) (%d+)\n(.*)$')
-  if not valid_until or now_us >= tonumber(valid_until) or next(caller.pieces) then return nil end
-  if due ~= '0' and now_us >= tonumber(due) and assignment.is_available then return nil end
+  local text = redis.call('HGET', manifests_key, 'extends') or ''
+  local valid_until, count, wait_end, extend_from, reclaim_from, incomplete =
+    string.match(text, '^' .. epoch_start .. ' (%d+) (%d+) (%d+) (%d+) (%d+)\n(.*)$')
+  if not valid_until or now_us >= tonumber(valid_until) then return nil end
+
+  -- The caller would change the result, by uploading pieces or by taking on a reclaim.
+  local uploads_pieces = next(caller.pieces)
+  local is_reclaim_due = reclaim_from ~= '0' and now_us >= tonumber(reclaim_from)
+  if uploads_pieces or (is_reclaim_due and assignment.is_available) then return nil end
 
   -- Any process may be the only one that has a missing piece.
   for last, process in string.gmatch(incomplete, '(%d+) ([^\n]+)') do
@@ -86,34 +109,37 @@ local function load_survey(sample, assignment)
 
   local survey = list_awaited(sample)
   survey.count = tonumber(count)
-  survey.wait_end = tonumber(ends)
+  survey.wait_end = tonumber(wait_end)
   survey.extend_from = extend_from ~= '0' and tonumber(extend_from)
   return survey
 end
 
 local function survey_awaited(own_manifest)
-  -- A full quarantine outlasts every lease, so nobody reclaims for an absent process.
+  -- A caller without a manifest uses `full_quarantine()`. That outlasts every lease, so nobody
+  -- reclaims for an absent process.
   if not own_manifest then
     local survey = list_awaited(read_entries(awaited_key, 0))
     survey.extend_from = unknown_process_deadline(own_manifest)
     return survey
   end
 
-  -- One more entry shows whether the sample is complete, and another may be the dummy.
+  -- One more entry shows whether the sample is complete, and another may be a Cluster's dummy.
   local sample = read_entries(awaited_key, -SAMPLE_SIZE - 2)
   local assignment = #sample > 0 and read_assignment()
-  if #sample <= 2 * SAMPLE_SIZE then return examine_all(sample, own_manifest, assignment) end
+  local is_complete = #sample / 2 <= SAMPLE_SIZE
+  if is_complete then return survey_processes(sample, own_manifest, assignment) end
 
-  -- Nobody is due yet, but a process outside the sample may have a later deadline.
+  -- This early, no reclaim is due, so the sample will do. But an old primary may serve a process
+  -- outside the sample for longer.
   if is_in_renewal_pause() then
-    local survey = examine_all(sample, own_manifest, assignment)
+    local survey = survey_processes(sample, own_manifest, assignment)
     survey.extend_from = false
     return survey
   end
 
   local survey = load_survey(sample, assignment)
   if not survey then
-    survey = examine_all(read_entries(awaited_key, 0), own_manifest, assignment)
+    survey = survey_processes(read_entries(awaited_key, 0), own_manifest, assignment)
     store_survey(survey)
   end
   return survey

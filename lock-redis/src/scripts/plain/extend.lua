@@ -8,13 +8,18 @@
 -- Reply: {now, outcomes...}, with one of these for each lease:
 --   EXTEND_DONE
 --   EXTEND_LOST
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
+--   ../clock.lua  now
+--   ../hold.lua   hold_outlasts_lease, is_held
+--   value.lua     store_token, find_lease, renew_lease
 
 local reply = { now }
 local values = redis.call('MGET', unpack(KEYS))
 
 for i, key in ipairs(KEYS) do
   local lease = find_lease(key, values[i], ARGV[2 * i - 1])
-  -- Such a lease has its expiry in the value, which an earlier entry of this batch may have changed.
+  -- Such a lease has its expiry in the value, which this batch may have changed already.
   if lease and hold_outlasts_lease(lease.hold) then
     lease = find_lease(key, redis.call('GET', key), lease.id)
   end

@@ -1,51 +1,66 @@
 -- Releases a lease on a plain key.
+-- A plain key is a Redis key that other libraries lock too; `value.lua` describes its value.
 --
 -- Keys:
 --   1  the lock key
 -- Arguments (2 and 3 are ignored):
---   1  `<id> <kind> `, as in `../release.lua`
---   4  present if the id need not be remembered
+--   1  `<id> <kind> `. The kind is KIND_ABANDON if the caller never received the lease, so that its
+--      minimum hold does not apply.
+--   4  present if the id need not be remembered, since no duplicate of its acquire can arrive
 -- Replies:
---   now, if it is released
---   {RELEASE_ALREADY_DONE, now}
---   {RELEASE_UNKNOWN_ID, now}
---   {RELEASE_LOST, now}
+--   now                          this call has released the lease
+--   {RELEASE_ALREADY_DONE, now}  an earlier call has
+--   {RELEASE_UNKNOWN_ID, now}    the server has no trace of an id that need not be remembered
+--   {RELEASE_LOST, now}          the lease has ended otherwise, or was reclaimed late: restored
+--                                after a data loss, when its key may have had another holder
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
+--   ../clock.lua  now
+--   ../hold.lua   hold_end, is_held
+--   value.lua     now_us, companion_prefix, to_ms, store_token, find_lease, format_value
 
 local key = KEYS[1]
 local id, kind = string.match(ARGV[1], '^(%x+) (%w+) $')
+local may_forget_id = ARGV[4] ~= nil
 local tombstone_key = companion_prefix(key) .. ':gone:' .. id
 
--- {value, tombstone}
-local stored = redis.call('MGET', key, tombstone_key)
-local lease = find_lease(key, stored[1], id)
+local stored_value, tombstone = unpack(redis.call('MGET', key, tombstone_key))
+local lease = find_lease(key, stored_value, id)
+-- False if the lease has expired or was released, and only its minimum hold is left.
 local has_holder = is_held(lease)
 
--- If the id need not be remembered, nothing stays, since the floor covers the token. So a retry
+-- Such a release leaves nothing behind, since the token floor is at least its token. So a retry
 -- finds no trace of the lease.
-if ARGV[4] and not lease and not stored[2] then return { {{RELEASE_UNKNOWN_ID}}, now } end
-if has_holder and ARGV[4] and lease.token < now then
-  redis.call('DEL', key, companion_prefix(key) .. ':plain')
-  return now
+if may_forget_id then
+  if not lease and not tombstone then return { {{RELEASE_UNKNOWN_ID}}, now } end
+  if has_holder and lease.token < now then
+    redis.call('DEL', key, companion_prefix(key) .. ':plain')
+    return now
+  end
 end
 
--- The grant time is in the future if the clock has stepped back.
-local is_unreleased = lease and lease.hold ~= '{{HOLD_RELEASED}}'
-local remaining_hold_ms = is_unreleased and kind ~= '{{KIND_ABANDON}}'
-  and math.max(to_ms(hold_end(lease) - math.max(lease.granted, now_us)), 0)
-  or 0
+local needs_release = lease and lease.hold ~= '{{HOLD_RELEASED}}'
+local remaining_hold_ms = 0
+if needs_release and kind ~= '{{KIND_ABANDON}}' then
+  -- The grant time is in the future if the clock has stepped back.
+  remaining_hold_ms = math.max(to_ms(hold_end(lease) - math.max(lease.granted, now_us)), 0)
+end
 
-local is_released = has_holder or stored[2] == '{{TOMBSTONE_RELEASED}}'
--- After a flush, another process may have reclaimed the lease late without its holder knowing.
-local was_late = stored[2] == '{{TOMBSTONE_LATE}}'
+-- Another process may have reclaimed the lease late without its holder knowing.
+local was_late = tombstone == '{{TOMBSTONE_LATE}}'
+local counts_as_released = has_holder or tombstone == '{{TOMBSTONE_RELEASED}}'
 
 -- The tombstone rejects a delayed duplicate of the acquire, and tells a retry what happened.
-redis.call('SET', tombstone_key,
-  was_late and '{{TOMBSTONE_LATE}}'
-    or is_released and '{{TOMBSTONE_RELEASED}}'
-    or '{{TOMBSTONE_ENDED}}',
-  'PX', remaining_hold_ms + to_ms({{tombstone_ttl}}))
-if not is_unreleased then
-  return { is_released and {{RELEASE_ALREADY_DONE}} or {{RELEASE_LOST}}, now }
+local new_tombstone = '{{TOMBSTONE_ENDED}}'
+if was_late then
+  new_tombstone = '{{TOMBSTONE_LATE}}'
+elseif counts_as_released then
+  new_tombstone = '{{TOMBSTONE_RELEASED}}'
+end
+redis.call('SET', tombstone_key, new_tombstone, 'PX', remaining_hold_ms + to_ms({{tombstone_ttl}}))
+
+if not needs_release then
+  return { counts_as_released and {{RELEASE_ALREADY_DONE}} or {{RELEASE_LOST}}, now }
 end
 
 store_token(key, lease.token, remaining_hold_ms)
@@ -55,4 +70,6 @@ if remaining_hold_ms > 0 then
 else
   redis.call('DEL', key)
 end
-return (was_late or not has_holder) and { {{RELEASE_LOST}}, now } or now
+
+if was_late or not has_holder then return { {{RELEASE_LOST}}, now } end
+return now

@@ -1,34 +1,48 @@
--- Releases a lease on a plain key that the calling process does not track. Keys, arguments and
--- replies are those of `../release_untracked.lua`.
+-- Releases a lease on a plain key (see `value.lua`) that the calling process does not track. Keys,
+-- arguments and replies are those of `../release_untracked.lua`: {outcome, now}, followed by how
+-- much longer the lease would have lasted if this call or an earlier attempt has ended it.
+--
+-- After a data loss, the holder or its peers would reclaim (restore) the lease. To ban that, its
+-- tombstone is kept for `ban_margin_ms` beyond the lease's expiry.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
+--   ../clock.lua  now
+--   ../hold.lua   is_held
+--   value.lua     companion_prefix, to_ms, find_lease
+--   announce.lua  announce_revocation
 
+-- The body of this function is `release.lua`, which also writes the tombstone.
 local function release()
 {{release}}
 end
 
--- `release.lua` has another meaning for this argument.
+-- The argument is removed, since it has another meaning in `release.lua`.
 local channel = table.remove(ARGV, 4)
 local key, id = KEYS[1], string.sub(ARGV[1], 1, {{ID_LEN}})
 local tombstone_key = companion_prefix(key) .. ':gone:' .. id
 local ban_margin_ms = to_ms({{max_prepublished_ttl}} + {{tombstone_ttl}})
 
--- The tombstone makes reclaims fail. If it outlasts its usual TTL, an earlier attempt has ended the
--- lease, or a minimum hold is left.
+-- How long the tombstone must last. `release` resets its TTL, so a retry has to restore the ban of
+-- an earlier attempt.
 local ban_ms = redis.call('PTTL', tombstone_key)
 local lease = find_lease(key, redis.call('MGET', key)[1], id)
 local has_holder = is_held(lease)
 if has_holder then ban_ms = redis.call('PTTL', key) + ban_margin_ms end
 
+-- `release` reports a success with only the time.
 local reply = release()
 if type(reply) ~= 'table' then reply = { {{RELEASE_DONE}}, now } end
 if has_holder then announce_revocation(channel, id) end
 
+-- The second argument is `<epoch id> <quarantine>`. The latter is usually empty, but not while the
+-- server is recovering from a data loss.
+local has_quarantine = #ARGV[2] > {{EPOCH_ID_LEN}} + 1
 if ban_ms > redis.call('PTTL', tombstone_key) then
   redis.call('PEXPIRE', tombstone_key, ban_ms)
-  if has_holder or (not lease and reply[1] == {{RELEASE_ALREADY_DONE}}) then
-    reply[3] = math.max(ban_ms - ban_margin_ms, 0) * 1000
-  end
-elseif #ARGV[2] > {{EPOCH_ID_LEN}} + 1 and reply[1] == {{RELEASE_LOST}} then
-  -- In a quarantine, the lease may not have been reclaimed yet.
+  local is_retry = not lease and reply[1] == {{RELEASE_ALREADY_DONE}}
+  if has_holder or is_retry then reply[3] = math.max(ban_ms - ban_margin_ms, 0) * 1000 end
+elseif has_quarantine and reply[1] == {{RELEASE_LOST}} then
+  -- The server may have lost the lease. Reject its reclaim for as long as one can arrive.
   redis.call('PEXPIRE', tombstone_key, to_ms({{unlisted_limit}} + {{tombstone_ttl}}))
 end
 return reply

@@ -1,4 +1,5 @@
 -- Revokes the lease on a plain key.
+-- A plain key is a Redis key that other libraries lock too; `value.lua` describes its value.
 --
 -- Keys:
 --   1  the lock key
@@ -8,13 +9,19 @@
 -- Replies:
 --   {how much longer the lease would have lasted, its id}
 --   {0} if the key is free, or has no lease with that token
---   the error `FOREIGN <key>`
+--   the error `FOREIGN <key>` if another library or application has written the value
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
+--   value.lua     LEASE_PATTERN, companion_prefix, to_ms, store_token
+--   announce.lua  announce_revocation
 
-local key = KEYS[1]
+local key, channel, only_token = KEYS[1], ARGV[3], ARGV[4]
+
+-- `MGET`, unlike `GET`, does not fail on a value of another type.
 local value = redis.call('MGET', key)[1]
 local id, token, _, _, state = string.match(value or '', LEASE_PATTERN)
 
-if ARGV[4] ~= '' and tonumber(token or '') ~= tonumber(ARGV[4]) then return { 0 } end
+if only_token ~= '' and tonumber(token or '') ~= tonumber(only_token) then return { 0 } end
 
 -- A foreign value is never deleted, since it may not be a lock at all.
 if not id then
@@ -22,20 +29,23 @@ if not id then
   return redis.error_reply('FOREIGN ' .. key)
 end
 
--- If the Cluster slot is migrating, this read fails before anything is written.
+-- If the Cluster slot is migrating, this otherwise useless read fails before anything is written.
 local tombstone_key = companion_prefix(key) .. ':gone:' .. id
 redis.call('GET', tombstone_key)
 
--- The holder may miss the message. A greater token makes reclaims fail for as long as it may
--- consider the lease valid, or its manifest may list it.
+-- The holder may miss the announcement. After a data loss, it or its peers would then reclaim
+-- (restore) the lease, up to `{{max_prepublished_ttl}}` after its expiry. A greater token makes
+-- that fail.
 local remaining_ms = math.max(redis.call('PTTL', key), 0)
-store_token(key, string.format('%016d', token + 1), remaining_ms + to_ms({{max_prepublished_ttl}}))
+local greater_token = string.format('%016d', token + 1)
+store_token(key, greater_token, remaining_ms + to_ms({{max_prepublished_ttl}}))
 redis.call('DEL', key)
 
--- The next lease replaces that token, so the tombstone has to last as long. The state doubles as
--- its value: only a lease that was released into its minimum hold counts as released.
-redis.call('SET', tombstone_key, state,
+-- The next lease replaces that token, so a tombstone has to reject the id for just as long. A lease
+-- that was already released, and had only its minimum hold left, still counts as released.
+local tombstone = state == '{{STATE_ON_HOLD}}' and '{{TOMBSTONE_RELEASED}}' or '{{TOMBSTONE_ENDED}}'
+redis.call('SET', tombstone_key, tombstone,
   'PX', remaining_ms + to_ms({{max_prepublished_ttl}} + {{tombstone_ttl}}))
 
-announce_revocation(ARGV[3], id)
+announce_revocation(channel, id)
 return { remaining_ms * 1000, id }

@@ -1,29 +1,38 @@
--- The storage of `PlainRedis`, which locks the same Redis keys as other libraries do with `SET NX`.
+-- Reads and writes the leases of `PlainRedis`. It locks plain keys: the same Redis keys that other
+-- libraries lock with `SET NX`. All other scripts in this folder include this file.
 --
--- A lease blocks its key for that key's Redis TTL. Its value is the following, where the state is
--- STATE_HELD or STATE_ON_HOLD, and `../hold.lua` describes the hold. Any other value is another
--- library's lock.
+-- A lease blocks its key for that key's Redis TTL. Any value but this is another library's lock:
 --
 --   <id> <token> <granted> <hold> <state> <holder>
 --
--- Whatever must outlive the lease is kept in companion keys:
+-- `hold` is the minimum hold, for which the key stays blocked even after a release (`../hold.lua`).
+-- The state is STATE_HELD, or STATE_ON_HOLD after such a release. Tokens have 16 digits, and are
+-- compared as strings.
+--
+-- Whatever must outlive the lease is kept in companion keys, whose names end in:
 --
 --   :plain      the key's last token
---   :gone:<id>  a TOMBSTONE_ constant, which keeps the id from being granted again
+--   :gone:<id>  a tombstone (a TOMBSTONE_ constant), which keeps the id from being granted again
 --
 -- The scripts read with `MGET`, which unlike `GET` does not fail on a lock of another type.
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
+--   ../clock.lua   now
+--   ../hold.lua    hold_outlasts_lease, own_expiry, is_held, lasting_until
+--   ../builder.rs  FLOOR_KEY
 
 local LEASE_PATTERN = '^(%x+) (%d+) (%d+) (%d+) ([{{STATE_ON_HOLD}}{{STATE_HELD}}]) (.*)$'
 
 -- `now` as a number.
 local now_us = tonumber(now)
 
--- The epoch id of a client without quarantine.
+-- For `../epoch.lua`: the epoch id of a client without quarantine.
 local NO_EPOCH = string.rep('-', {{EPOCH_ID_LEN}})
 
 -- Companion keys must be in the key's Cluster slot, so they keep its hash tag or use it as one.
 local function companion_prefix(key)
-  if string.find(key, '^[^{]*{[^}]+}') then return '{{prefix}}::' .. key end
+  local has_hash_tag = string.find(key, '^[^{]*{[^}]+}')
+  if has_hash_tag then return '{{prefix}}::' .. key end
   return '{{prefix}}:{' .. key .. '}'
 end
 
@@ -32,7 +41,8 @@ local function to_ms(micros)
   return math.ceil(micros / 1000)
 end
 
--- The token floor (see `record.lua`), as a string that is empty if there is none.
+-- The token floor is at least every token so far, and keeps tokens increasing if the clock steps
+-- back. It is returned as a string, which is empty if the server has none.
 local cached_floor = nil
 local function read_floor()
   cached_floor = cached_floor or redis.call('GET', FLOOR_KEY) or ''
@@ -43,27 +53,33 @@ end
 local function store_token(key, token, ttl_ms)
   if read_floor() < token then
     cached_floor = token
+    -- The placeholders append `XX` and `PX <ms>`, where the settings call for them.
     redis.call('SET', FLOOR_KEY, token{{xx_option}}{{ttl_option}})
   end
 
-  -- The format does not require a reader to use the floor, so a token that is ahead of the clock
-  -- stays until the clock passes it.
-  redis.call('SET', companion_prefix(key) .. ':plain', token,
-    'PX', math.max(ttl_ms, math.min(to_ms(token - now_us), {{long_ttl_ms}})) + {{idle_ttl_ms}})
+  -- A token that is ahead of the clock stays until the clock catches up, for clients that ignore
+  -- the floor.
+  local ahead_ms = math.min(to_ms(token - now_us), {{long_ttl_ms}})
+  local token_ttl_ms = math.max(ttl_ms, ahead_ms) + {{idle_ttl_ms}}
+  redis.call('SET', companion_prefix(key) .. ':plain', token, 'PX', token_ttl_ms)
 end
 
--- Returns the lease with this id in the key's value, as `../hold.lua` takes it, or nil. Its expiry
--- is read only where it is the end of the minimum hold.
+-- Returns the lease in the key's value if it has this id, and otherwise nil.
 local function find_lease(key, value, id)
   local stored_id, token, granted, hold, state, holder = string.match(value or '', LEASE_PATTERN)
   if stored_id ~= id then return nil end
+
+  -- The key exists, so its lease has not expired, and the exact time is not worth a command. The
+  -- exception is a minimum hold that outlasts the lease, since the expiry is the end of that hold.
+  local expiry = math.huge
+  if hold_outlasts_lease(hold) then expiry = now_us + redis.call('PTTL', key) * 1000 end
 
   return {
     id = id,
     token = token,
     granted = tonumber(granted),
     hold = state == '{{STATE_ON_HOLD}}' and '{{HOLD_RELEASED}}' or hold,
-    expiry = hold_outlasts_lease(hold) and now_us + redis.call('PTTL', key) * 1000 or math.huge,
+    expiry = expiry,
     holder = holder,
   }
 end
@@ -79,14 +95,16 @@ local function store_lease(key, lease, ttl)
   lease.expiry = now_us + ttl
   local expiry, hold = lasting_until(lease, lease.expiry)
   local ttl_ms = to_ms(expiry - now_us)
-  return redis.call('SET', key, format_value(lease, hold, '{{STATE_HELD}}'), 'NX', 'PX', ttl_ms)
-    and ttl_ms
+  local value = format_value(lease, hold, '{{STATE_HELD}}')
+  local is_stored = redis.call('SET', key, value, 'NX', 'PX', ttl_ms)
+  return is_stored and ttl_ms
 end
 
 -- Makes a lease that was not released last for at least `ttl`. Returns the key's Redis TTL in ms.
 local function renew_lease(key, lease, ttl)
   local ttl_ms = math.max(to_ms(ttl), redis.call('PTTL', key))
   if hold_outlasts_lease(lease.hold) then
+    -- The value of such a lease has its own expiry, so it has to be rewritten.
     local _, hold = lasting_until(lease, now_us + ttl)
     redis.call('SET', key, format_value(lease, hold, '{{STATE_HELD}}'), 'PX', ttl_ms)
   else
@@ -95,20 +113,24 @@ local function renew_lease(key, lease, ttl)
   return ttl_ms
 end
 
--- Returns the holder in the format of `Holder::decode`.
+-- Returns the holder in the format of `Holder::decode`: fields that are separated by tabs.
 local function describe_holder(key, value)
-  local holder = value and select(6, string.match(value, LEASE_PATTERN))
+  local _, _, _, _, _, holder = string.match(value or '', LEASE_PATTERN)
   if holder then return holder end
 
   -- Anyone who knows another library's whole value can release its lock, so reveal at most half.
-  local label = value
-    and string.sub(value, 1, math.min(math.floor(#value / 2), {{MAX_FOREIGN_LABEL_LEN}}))
-    or redis.call('TYPE', key).ok
-  return string.gsub(label, '[^\32-\126]', '?') .. '\t\t\tforeign'
+  local label
+  if value then
+    label = string.sub(value, 1, math.min(math.floor(#value / 2), {{MAX_FOREIGN_LABEL_LEN}}))
+  else
+    label = redis.call('TYPE', key).ok
+  end
+  local printable_label = string.gsub(label, '[^\32-\126]', '?')
+  return printable_label .. '\t\t\tforeign'
 end
 
--- Returns the lease in the format of `../inspect.lua`, or nil if the key is free. Another library's
--- lock has no token, and may have no expiry.
+-- Returns {permits, limit, token, expiry, granted, hold, holder} as `../inspect.lua` does, or nil
+-- if the key is free. What is unknown of another library's lock is empty.
 local function describe_lease(key, value)
   if not value and redis.call('TYPE', key).ok == 'none' then return nil end
 

@@ -1,0 +1,78 @@
+-- Has the caller reclaim (restore) the leases of absent processes, from their manifests, while the
+-- epoch that follows a data loss is closed.
+--
+-- To spare a server that has just started, only one process at a time has that assignment. A reply
+-- names the manifests in `to_reclaim`, and a later heartbeat reports them in `reclaimed_for`.
+--
+-- This uses one field of `manifests_key`, which only counts in the epoch that it names:
+--
+--   turn  `<epoch start> <expiry> <time of last progress> <process>`, the assignment
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
+--   arguments.lua  awaited_key, manifests_key, now_us, caller, epoch_start, is_open, to_reclaim,
+--                  bytes_left
+--   manifests.lua  stored_manifest, sync_pieces, has_current_manifest
+--   copies.lua     register_absent
+--   absent.lua     unlisted_expiry, wait_limit, is_reclaimed
+
+-- Returns whether the caller has the assignment, whether it may have it, and when the work last
+-- made progress.
+local function read_assignment()
+  local text = redis.call('HGET', manifests_key, 'turn') or ''
+  local expiry, last_progress, process =
+    string.match(text, '^' .. epoch_start .. ' (%d+) (%d+) (.*)$')
+  return {
+    is_callers = process == caller.name,
+    is_available = process == caller.name or now_us >= tonumber(expiry or 0),
+    last_progress = caller.has_progressed and now_us or tonumber(last_progress or 0),
+  }
+end
+
+local function assign_to_caller(assignment)
+  -- Only progress renews an assignment, so that another process takes over from a stuck one.
+  if assignment.is_callers and assignment.last_progress ~= now_us then return end
+
+  redis.call('HSET', manifests_key, 'turn', string.format('%s %d %d %s',
+    epoch_start, now_us + caller.assignment_ttl, assignment.last_progress, caller.name))
+end
+
+-- Adds a process to `to_reclaim`, if it is time for that and the caller can do it. `absent` comes
+-- from `examine_absent`.
+local function offer_reclaim(process, absent, own_manifest)
+  local manifest = absent.manifest
+  local has_usable_kind = manifest.is_empty or manifest.kind == own_manifest.kind
+  if now_us >= absent.reclaim_from and bytes_left > 0 and has_usable_kind then
+    to_reclaim[#to_reclaim + 1], to_reclaim[#to_reclaim + 2] = process, manifest.text
+    bytes_left = bytes_left - #manifest.text
+  end
+end
+
+-- From now on, a process that has been reclaimed for is awaited only for the leases that its
+-- manifest does not list.
+local function shorten_wait(process, manifest, expiry)
+  local awaited_until
+  if has_current_manifest(process, expiry) then
+    awaited_until = unlisted_expiry(manifest, expiry)
+  else
+    awaited_until = math.min(expiry, wait_limit(manifest))
+  end
+  redis.call('ZADD', awaited_key, string.format('%d', awaited_until), process)
+end
+
+-- Registers the processes that the caller has reclaimed for, unless a newer manifest has arrived
+-- meanwhile.
+local function record_reclaimed()
+  for number, process in string.gmatch(caller.reclaimed_for, '(%d+) ([^\n]+)') do
+    local expiry = redis.call('ZSCORE', awaited_key, process)
+    local manifest = stored_manifest(process)
+    local is_same_manifest = manifest and manifest.number == tonumber(number)
+
+    if is_open() then
+      -- The caller has all pieces, and other processes need them for the next epoch.
+      sync_pieces(process, manifest)
+    elseif expiry and is_same_manifest and not is_reclaimed(process) then
+      shorten_wait(process, manifest, expiry)
+      register_absent(process, expiry)
+    end
+  end
+end

@@ -1,0 +1,157 @@
+-- Restores one lease for `reclaim.lua`, with `restore_lease`, after the server may have lost data.
+-- It decides which lease wins if the key's record has others.
+--
+-- The server may have lost releases too, so a stored lease may have ended long ago. Tokens give the
+-- order: a lease with a lower token that conflicts with this one must have ended before it.
+--
+-- `request` is the lease as `grant` in `lease.lua` takes it, with `permits` only if it is shared.
+-- Its `hold` is HOLD_RELEASED if only its minimum hold is left. These fields matter too:
+--
+--   can_be_late  whether its holder has relied on it in this epoch. If the key may have had another
+--                holder meanwhile, the lease is late, and gets the tombstone `late <id>`.
+--   usage        a USED_ constant, for `is_late`
+--
+-- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
+--   record.lua      now_us, read_floor, has_exclusive_lease
+--   tombstones.lua  has_tombstone, is_retired, add_tombstones
+--   shared.lua      read_shared, remove_shared, update_shared_until
+--   lease.lua       is_compatible, grant, find_lease, update_lease, renew_lease
+--   late.lua        epoch_start, is_late
+--   narrow.lua      narrow_lease
+
+-- The current epoch: the time since the server's last restart, promotion or flush.
+local epoch_id = ARGV[#ARGV]
+
+-- Whether a lease that this epoch has granted is live. A reclaim must not displace it even with a
+-- greater token, which an old primary may have issued after the failover.
+local function has_new_lease(record)
+  -- A random epoch id that is stored on the server is also in its snapshots, so it proves nothing.
+  if {{stored_epoch_id}} then return false end
+
+  -- The second half of the id changes within an epoch when the first replica connects.
+  local is_from_this_server = string.sub(record.epoch_id, 1, {{EPOCH_HALF_LEN}})
+    == string.sub(epoch_id, 1, {{EPOCH_HALF_LEN}})
+  local has_lease = has_exclusive_lease(record) or record.held_permits > 0
+  -- Tokens are times.
+  return is_from_this_server and record.last_token >= epoch_start and has_lease
+end
+
+-- Whether a shared request and the stored leases have different semaphore limits. 0 means none.
+local function limits_differ(record, request)
+  return request.limit > 0 and record.shared_limit > 0 and request.limit ~= record.shared_limit
+end
+
+-- Whether a shared lease can be restored alongside the stored ones. Some of those may have been
+-- released, so it may even exceed the limit, unless this epoch has given its permits away.
+local function can_coexist(record, request, token)
+  if not request.permits or has_exclusive_lease(record) then return false end
+  if is_compatible(record, request) then return true end
+
+  local has_later_grant = record.epoch_id == epoch_id and record.last_token > token
+  return not limits_differ(record, request) and not has_later_grant and not has_new_lease(record)
+end
+
+-- Whether the server has lost a downgrade of this lease.
+local function is_narrower(request, lease)
+  if lease.permits then return request.permits and request.permits < lease.permits end
+  -- The stored lease is exclusive, and the request is for a read lock.
+  return request.permits == 1 and request.limit == 0
+end
+
+-- The outcome for a lease that is already stored, perhaps by a late reclaim.
+local function earlier_outcome(record, request)
+  local was_late = request.can_be_late and has_tombstone(record, 'late ' .. request.id)
+  return was_late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
+end
+
+local function remove_shared_if(record, is_obsolete)
+  for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, -1)) do
+    local lease = read_shared(record, id)
+    if lease and is_obsolete(lease) then remove_shared(record, id, lease) end
+  end
+  if record.held_permits > 0 then update_shared_until(record) end
+end
+
+-- Two limits are never in use at once, so older permits with another limit must have ended before
+-- this lease was granted. Read locks have no limit, and may still be held.
+local function remove_permits_of_old_limit(record, request, token)
+  if request.permits and limits_differ(record, request) and not has_new_lease(record) then
+    remove_shared_if(record, function(lease) return lease.limit > 0 and lease.token <= token end)
+  end
+end
+
+-- The server has the lease, but may have lost an extension, a downgrade or a release.
+local function update_stored_lease(record, request, token, lease)
+  if lease.hold == '{{HOLD_RELEASED}}' and request.hold ~= '{{HOLD_RELEASED}}' then
+    return {{RECLAIM_LOST}}
+  end
+
+  if request.hold == '{{HOLD_RELEASED}}' then
+    update_lease(record, request.id, lease, now_us + request.ttl, request.hold)
+  else
+    renew_lease(record, request.id, lease, request.ttl)
+  end
+
+  -- In a quorum, the token may be a greater one from another server.
+  if not lease.permits then record.last_token = math.max(record.last_token, token) end
+  if is_narrower(request, lease) then
+    narrow_lease(record, request.id, find_lease(record, request.id), request.permits)
+  end
+  record.dirty = true
+
+  -- Another process may have reclaimed it late. That did no harm if the work had already ended.
+  if not request.can_be_late and record.tombstones_until > now_us then
+    redis.call('ZREM', record.key .. ':t', 'late ' .. request.id)
+  end
+  return earlier_outcome(record, request)
+end
+
+-- Stores a lease that the server lacks, unless it has ended or was superseded.
+local function store_missing_lease(record, request, token)
+  -- What is left of a released lease is restored although its id counts as released, since the
+  -- release may have reached a flushed server before this call.
+  local is_only_hold = request.hold == '{{HOLD_RELEASED}}'
+  local has_ended = (not is_only_hold and is_retired(record, request.id))
+    or has_tombstone(record, 'revoked ' .. request.id)
+  if has_ended then return {{RECLAIM_LOST}} end
+
+  remove_permits_of_old_limit(record, request, token)
+  local coexists = can_coexist(record, request, token)
+  local is_superseded = not coexists and (record.last_token > token or has_new_lease(record))
+  if is_superseded then return {{RECLAIM_LOST}} end
+
+  -- Any grant in this epoch shows in the record's token or in the token floor. A late lease is
+  -- still stored, since its holder is still working.
+  local late = request.can_be_late
+    and is_late(math.max(record.last_token, read_floor()), token, request.usage)
+
+  -- Older leases that conflict with this one must have ended before it was granted.
+  if not coexists and record.held_permits > 0 then
+    redis.call('DEL', record.key .. ':s', record.key .. ':x')
+    record.held_permits, record.shared_limit, record.limited_leases = 0, 0, 0
+    record.shared_until = 0
+  end
+
+  -- This is not a new grant, so the record keeps its epoch id and its greatest token.
+  local last_token = math.max(record.last_token, token)
+  request.epoch_id = record.epoch_id
+  -- `release_fast.lua` skips the floor if a token equals its grant time. This token may be below
+  -- the floor, so the two must differ.
+  if request.granted == token then request.granted = token - 1 end
+  grant(record, request, token)
+  record.last_token = last_token
+
+  -- The tombstone informs a holder that misses this reply. It lasts as long as the lease blocks the
+  -- key, or for the tombstone TTL if the lease has no time left (its TTL is then 1 µs).
+  if late then
+    local tombstone_expiry = request.ttl > 1 and find_lease(record, request.id).expiry
+    add_tombstones(record, { 'late ' .. request.id }, tombstone_expiry)
+  end
+  return late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
+end
+
+local function restore_lease(record, request, token)
+  local lease = find_lease(record, request.id)
+  if lease then return update_stored_lease(record, request, token, lease) end
+  return store_missing_lease(record, request, token)
+end
