@@ -1,25 +1,35 @@
--- leasehold.fence: refuses the transaction of a holder after a newer one has come.
+-- leasehold.fence: fails the transaction of a lock holder once a newer holder has used the key.
 --
 -- It knows nothing of where the leases are kept, so the tokens of any backend will do. This script
 -- installs, upgrades or repairs it, and keeps its rows and grants. It needs no superuser.
+--
+-- The script is one statement. It switches to the role that owns the fence, creates the table and
+-- the functions `fence` and `forget_fences`, and lets backup users read the table.
 DO $install$ DECLARE
     -- The first number of an advisory lock: `LHLN` in ASCII.
     schema_locks CONSTANT int := 1279806542;
+    -- The caller's settings, which are restored at the end.
     caller pg_catalog.text := pg_catalog.current_setting('role');
     callers_path pg_catalog.text := pg_catalog.current_setting('search_path');
-    -- Otherwise a function of another user could run with the rights of the installer.
+    -- Evaluated for its effect: no function of another user may run with the installer's rights.
     safe_path pg_catalog.text := pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
     needs_set boolean := current_setting('server_version_num')::int >= 160000;
     membership pg_catalog.text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
-    creator pg_catalog.name; owner pg_catalog.name; version int; existing pg_catalog.oid[];
-    missing pg_catalog.text[]; routine pg_catalog.text;
+    creator pg_catalog.name;   -- the owner for a new installation
+    owner pg_catalog.name;
+    version int;               -- that of the installed fence, if there is one
+    existing pg_catalog.oid[]; -- the relations and routines from before this run
+    missing pg_catalog.text[]; -- the functions for users that this run creates
+    routine pg_catalog.text;
 BEGIN <<installation>> BEGIN
 -- One installer of a schema at a time.
 PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leasehold'));
 
--- A user that expires will be dropped with all that it owns. So what is new goes to the permanent
--- role that lets this user create it. Other users keep it, since they may be tenants of one group.
+-- A user that expires will be dropped with all that it owns. So a new installation goes to an
+-- `heir`: a permanent role from which that user inherits CREATE on the schema, or on the database
+-- if there is no schema yet. Other users own what they install, since they may be tenants of one
+-- group.
 SELECT heir.rolname INTO creator
 FROM pg_catalog.pg_roles installer, pg_catalog.pg_database, aclexplode(coalesce(
     (SELECT coalesce(nspacl, acldefault('n', nspowner)) FROM pg_catalog.pg_namespace
@@ -56,12 +66,13 @@ PERFORM set_config('role', owner, true);
 existing := ARRAY(SELECT oid FROM pg_class WHERE relnamespace = 'leasehold'::regnamespace
     UNION ALL SELECT oid FROM pg_proc WHERE pronamespace = 'leasehold'::regnamespace);
 
+-- A row for each key. The `_by` columns have the argument `owner` of the call with that token.
 IF to_regclass('leasehold.fences') IS NULL THEN
     CREATE TABLE leasehold.fences (
         name      text COLLATE "C" PRIMARY KEY,
-        newest    bigint NOT NULL, -- the greatest token, and its owner
+        newest    bigint NOT NULL, -- the greatest token
         newest_by text NOT NULL,
-        writer    bigint NOT NULL, -- the greatest token that was not shared, and its owner
+        writer    bigint NOT NULL, -- the greatest token that was not shared
         writer_by text NOT NULL,
         used      timestamptz      -- null until the second use
     ) WITH (fillfactor = 70);
@@ -69,7 +80,8 @@ ELSIF to_regclass('leasehold.fences_pkey') IS NULL THEN
     ALTER TABLE leasehold.fences ADD PRIMARY KEY (name);
 END IF;
 
--- No forgotten row had a greater token. A sequence, since that is current in every snapshot.
+-- No row that `forget_fences` has deleted had a greater token. This is a sequence, since every
+-- snapshot sees the current value of that.
 IF to_regclass('leasehold.forgotten') IS NULL THEN
     CREATE SEQUENCE leasehold.forgotten MINVALUE 0 START 0;
 END IF;
@@ -78,6 +90,9 @@ missing := ARRAY(SELECT name FROM unnest(ARRAY['leasehold.forget_fences(interval
     'leasehold.fence(text, bigint, text, boolean, interval)']) AS name
     WHERE to_regprocedure(name) IS NULL);
 
+-- Records the token for the key, or raises LH001 if it is stale. An exclusive token must exceed all
+-- earlier ones, and a `shared` token all earlier exclusive ones. The same `owner` may repeat its
+-- token. `max_idle` limits how long the calling transaction may then sit idle.
 CREATE OR REPLACE FUNCTION leasehold.fence(
     key text, token bigint, owner text DEFAULT '', shared boolean DEFAULT false,
     max_idle interval DEFAULT '30s'
@@ -150,8 +165,9 @@ BEGIN
     RETURN true;
 END $$;
 
--- Deletes the rows that were not used for this long, and says how many. From then on, a key without
--- a row refuses tokens that are as old. A token can date from the start of its holder's wait.
+-- Deletes the rows that were not used for this long, and returns their number. From then on, a key
+-- without a row refuses tokens that are as old. A token can date from the start of its holder's
+-- wait.
 CREATE OR REPLACE FUNCTION leasehold.forget_fences(unused_for interval) RETURNS bigint
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -176,8 +192,11 @@ END $$;
 
 -- `pg_dump` fails as a whole at a table that it can't read. So whoever can read all other tables of
 -- the database may read Leasehold's too. In a database without tables, that is its owner, and
--- whoever will read the new ones. This runs with the rights of its caller, who has just created
--- all objects but the `existing` ones.
+-- whoever will read the new ones. This runs with the rights of its caller, who has just created all
+-- objects but the `existing` ones.
+--
+-- Below, `own` are Leasehold's relations, `others` the remaining tables that a dump reads, and
+-- `prefix` begins the names of Leasehold's objects in a custom schema.
 CREATE OR REPLACE FUNCTION leasehold.admit_backups(existing oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -225,7 +244,8 @@ BEGIN
         EXECUTE revocation;
     END LOOP;
 
-    -- A group comes before its members, which then get no grant that keeps them from being dropped.
+    -- Consider PUBLIC, and each role that can connect or has members. A group comes before its
+    -- members, which then get no grant of their own that would keep them from being dropped.
     FOR reader, reader_name, bypasses_rls IN
         SELECT everyone, 'PUBLIC', false, -1 AS memberships
         UNION ALL SELECT oid, quote_ident(rolname), rolbypassrls, (SELECT count(*)
@@ -235,6 +255,7 @@ BEGIN
             AND (oid = ANY (groups) OR has_database_privilege(oid, current_database(), 'CONNECT'))
         ORDER BY memberships
     LOOP
+        -- Skip a role that lacks nothing that the caller could grant.
         unreadable := ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (own)
             AND has_table_privilege(oid, 'SELECT WITH GRANT OPTION')
             AND NOT has_table_privilege(reader, oid, 'SELECT'));
@@ -244,7 +265,9 @@ BEGIN
         bypasses_rls := bypasses_rls AND NOT EXISTS (SELECT FROM pg_roles member
             WHERE pg_has_role(member.oid, reader, 'USAGE') AND NOT rolbypassrls
                 AND NOT pg_has_role(member.oid, reader, membership));
-        -- Any role can set default privileges for its own tables, so those prove nothing.
+        -- Decide whether the role can dump the rest of the database. Without other tables, go by
+        -- default privileges. Any role can set those for its own tables, so only the database
+        -- owner's and the installer's count.
         can_dump := others = '{}' AND reader IN (SELECT database_owner
             UNION SELECT grantee FROM pg_default_acl, aclexplode(defaclacl)
             WHERE defaclobjtype = 'r' AND grantee <> defaclrole AND (defaclrole = database_owner
@@ -291,7 +314,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Only of what is new: the rest keeps the grants that it was given.
+-- Users need a grant for the functions that this run has created. Existing ones keep their grants.
 FOREACH routine IN ARRAY missing LOOP
     EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', routine);
 END LOOP;

@@ -1,6 +1,10 @@
--- A dump without data has the table, but not its row. No other database has a row with this key, so
--- a copy of its data does not fail.
-IF stored IS NULL THEN
+-- The end of the statement that 00_begin.sql has opened, and whose variables it uses. This stores
+-- the version, checks for lost leases, sets the privileges, and restores the caller's settings.
+
+-- The row of `meta` is missing in a new installation, and after the restore of a dump without data.
+-- Its primary key, `swept`, gets a negative time that no other database has. Copying another
+-- database's data into this one therefore causes no conflict.
+IF stored_version IS NULL THEN
     INSERT INTO leasehold.meta (version, floor, swept)
     SELECT this_version, coalesce(max(token), 0), -leasehold.clock() FROM leasehold.claims;
 END IF;
@@ -9,6 +13,7 @@ PERFORM leasehold.merge_settings();
 UPDATE leasehold.meta SET version = this_version, oldest_client = greatest(oldest_client, 4)
 WHERE version < this_version OR oldest_client < 4;
 
+-- The holders of lost leases may still be working, so new locks must wait as after a failover.
 IF lost_claims THEN
     UPDATE leasehold.meta SET timeline = leasehold.history(timeline) || '{"pending": "repair"}';
     RAISE WARNING '% was missing: new locks wait for failover_wait', 'leasehold.claims' USING
@@ -18,25 +23,30 @@ IF lost_claims THEN
 END IF;
 PERFORM leasehold.begin_quarantine(timeline) FROM leasehold.meta;
 
--- Only of what is new: the rest keeps the grants that it was given. The other functions run with
--- the rights of their caller, who has none on the tables.
-FOREACH routine IN ARRAY missing LOOP
+-- Clients need a grant for the routines that this run has created. Existing routines keep their
+-- grants. The helper functions may stay public, since they run with the rights of their caller.
+FOREACH routine IN ARRAY new_routines LOOP
     EXECUTE format('REVOKE ALL ON ROUTINE %s FROM PUBLIC', routine);
 END LOOP;
+
+-- Let backup users read the new tables, through `admit_backups` of the fence. If the fence has
+-- another owner, that owner's code must not run with the rights of this one.
 relations := ARRAY[to_regclass('leasehold.meta'), to_regclass('leasehold.claims'),
     to_regclass('leasehold.clients'), to_regclass('leasehold.flushes')];
--- The fence may have another owner, whose code must not run with these rights.
 IF EXISTS (SELECT FROM pg_catalog.pg_proc
     WHERE oid = to_regproc('leasehold.admit_backups') AND pg_has_role(proowner, owner, 'MEMBER'))
 THEN
     PERFORM leasehold.admit_backups(existing);
-ELSIF missing <> '{}' OR NOT relations <@ existing THEN
-    -- That owner may have given readers USAGE, which would activate their default privileges.
+ELSIF new_routines <> '{}' OR NOT relations <@ existing THEN
+    -- Something is new, and the fence's owner may have given backup users USAGE on the schema. That
+    -- would activate their default privileges on the new objects, so revoke all but SELECT. Here
+    -- `routine` holds each REVOKE statement, and the grantee 0 is PUBLIC.
     FOR routine IN SELECT DISTINCT format('REVOKE %s ON %s FROM %s', privilege_type, object,
             CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
         FROM (SELECT oid, oid::regclass::text AS object, relacl AS acl FROM pg_class
                 WHERE oid = ANY (relations)
-            UNION ALL SELECT oid, 'ROUTINE ' || name, proacl FROM pg_proc, unnest(missing) AS name
+            UNION ALL SELECT oid, 'ROUTINE ' || name, proacl
+                FROM pg_proc, unnest(new_routines) AS name
                 WHERE oid = to_regproc(name)) AS part, aclexplode(acl)
         WHERE oid <> ALL (existing) AND privilege_type <> 'SELECT'
             AND pg_get_userbyid(grantee) <> owner
@@ -48,6 +58,7 @@ ELSIF missing <> '{}' OR NOT relations <@ existing THEN
             'Grant EXECUTE on the routines to applications, and SELECT on the tables for pg_dump.';
 END IF;
 END installation;
-PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true),
+
+PERFORM set_config('role', callers_role, true), set_config('lock_timeout', callers_timeout, true),
     set_config('search_path', callers_path, true);
 END $install$;

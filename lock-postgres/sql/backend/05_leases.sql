@@ -1,19 +1,28 @@
--- Operations on a lease (`release`, `extend`, `downgrade`, `resume`), on all leases of a key
--- (`revoke`), and queries (`inspect`, `summary`, `list`). `apply` has already locked their keys.
--- The short parameter names are explained in 2_queue.sql.
+-- The operations that change an existing lease: `release`, `extend`, `downgrade`, `resume` and
+-- `revoke`. Their caller, `apply`, has already locked the key.
+--
+-- `t` is the current time, `k` a key, `o` an operation, and `r` its result. 02_helpers.sql explains
+-- the other common parameters, and 01_tables.sql the columns of `claims`.
 
--- Ends a lease or a wait, and remembers its id. Only the operation `release` keeps a minimum hold:
--- with any other, no caller has got the grant.
+-- Ends a lease or a wait, and remembers its id. Responds whether the lease was live.
+--
+-- Only the operation `release` keeps a minimum hold. With any other, such as `leave`, no caller has
+-- received the grant, so the hold ends too.
 CREATE OR REPLACE FUNCTION leasehold.release(o leasehold.op, t bigint, quarantine bigint,
     floor bigint DEFAULT NULL, present text DEFAULT NULL, OUT r leasehold.result)
 LANGUAGE plpgsql AS $$
-DECLARE own_key text := o.keys[1]; claim leasehold.claims; newest leasehold.state;
+DECLARE
+    own_key text := o.keys[1];
+    claim leasehold.claims;
+    newest leasehold.state; -- the state of the last open claim behind this one
 BEGIN
     SELECT * INTO claim FROM leasehold.claims WHERE id = o.id AND key = own_key;
     r.answer := json_build_object('done', coalesce(
         claim.open AND leasehold.expiry(claim) > t AND claim.state IN ('held', 'offered'), false));
     -- A release that a crash undoes would block the key for the rest of the ttl.
     r.durable := claim.open AND claim.state = 'held';
+
+    -- A minimum hold that is still running keeps the claim open until its end.
     IF claim.open AND claim.ends > t AND claim.since + claim.hold > t
         AND (claim.state = 'released' OR claim.state = 'held' AND o.op = 'release')
     THEN
@@ -22,13 +31,17 @@ BEGIN
         r.messages := leasehold.wake_first(own_key, claim.token);
         RETURN;
     END IF;
+
+    -- Leave a tombstone, even for an unknown id, whose acquire may still be on its way. A `ttl` of
+    -- 0 would mark the id as free.
     UPDATE leasehold.claims SET open = false, ends = t + leasehold.memory(), ttl = nullif(ttl, 0)
     WHERE id = o.id AND key = own_key;
     IF NOT FOUND THEN
         INSERT INTO leasehold.claims (id, key, token, low, open, ends)
         VALUES (o.id, own_key, 0, 0, false, t + leasehold.memory());
     ELSIF claim.open THEN
-        -- Waiters come last. Without one, the other leases of a shared key need not be read.
+        -- Pass the key on. A shared key may have many leases, so its queue is advanced only if
+        -- there is a waiter, which would be the last claim.
         IF claim.lim IS DISTINCT FROM 0 THEN
             SELECT state INTO newest FROM leasehold.claims
             WHERE key = own_key AND open AND token > 0 AND token > claim.token
@@ -37,12 +50,15 @@ BEGIN
         IF claim.lim = 0 OR newest = 'waiting' THEN
             r.messages := (leasehold.advance(own_key, t, quarantine, floor, present)).messages;
         END IF;
+        -- Tell a waiter that its id was released.
         IF claim.state = 'waiting' AND o.op = 'release' THEN
             r.messages := r.messages || leasehold.wake(claim.client, claim.id);
         END IF;
     END IF;
 END $$;
 
+-- Makes a live lease last for at least `o.ttl` from now, and responds whether it was live. With a
+-- minimum hold, the column `ttl` records the lease's own end: see `expiry`.
 CREATE OR REPLACE FUNCTION leasehold.extend(o leasehold.op, t bigint, OUT r leasehold.result)
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -54,7 +70,7 @@ BEGIN
     r := (json_build_object('done', FOUND), FOUND, NULL::text[]);
 END $$;
 
--- Keeps `permits` of a shared lease. If that is null, makes a writer a reader.
+-- Reduces a shared lease to `o.permits`. If that is null, turns a writer into a reader.
 CREATE OR REPLACE FUNCTION leasehold.downgrade(o leasehold.op, t bigint, quarantine bigint,
     OUT r leasehold.result) LANGUAGE plpgsql AS $$
 DECLARE own_key text := o.keys[1]; claim leasehold.claims;
@@ -63,6 +79,8 @@ BEGIN
     WHERE id = o.id AND key = own_key AND open AND state IN ('held', 'offered')
         AND leasehold.expiry(own) > t;
     r.answer := json_build_object('done', FOUND);
+
+    -- Only a writer or a reader can become a reader, and only a shared lease can give up permits.
     IF NOT FOUND THEN
         RETURN;
     ELSIF o.permits IS NULL AND (claim.lim > 0 OR claim.permits > 1)
@@ -71,16 +89,24 @@ BEGIN
         r.answer := '"id_reused"';
         RETURN;
     END IF;
+
     UPDATE leasehold.claims SET lim = nullif(lim, 0), permits = coalesce(o.permits, 1)
     WHERE id = o.id AND key = own_key;
     r := (r.answer, true, (leasehold.advance(own_key, t, quarantine)).messages);
 END $$;
 
--- Replaces the exclusive lease of the id `old` with one for the request.
+-- Hands a lease over: replaces the exclusive lease of the id `o.old` with one for `o.id`, ahead of
+-- all waiters.
 CREATE OR REPLACE FUNCTION leasehold.resume(o leasehold.op, t bigint, quarantine bigint,
     OUT r leasehold.result) LANGUAGE plpgsql AS $$
-DECLARE own_key text := o.keys[1]; claim leasehold.claims; drawn bigint; place bigint; waiter uuid;
+DECLARE
+    own_key text := o.keys[1];
+    claim leasehold.claims;
+    new_token bigint;
+    waiter_token bigint;
+    waiter uuid;
 BEGIN
+    -- If the new id is known, this can only be a retry, which gets the same lease again.
     SELECT * INTO claim FROM leasehold.claims
     WHERE id = o.id AND key = own_key AND ends > t AND ttl IS DISTINCT FROM 0;
     IF FOUND THEN
@@ -90,35 +116,41 @@ BEGIN
         END IF;
         RETURN;
     END IF;
+
+    -- The old lease must be live.
     SELECT * INTO claim FROM leasehold.claims own
     WHERE id = o.old AND key = own_key AND open AND state = 'held' AND lim = 0
         AND leasehold.expiry(own) > t;
     IF NOT FOUND THEN
         r.answer := json_build_object('done', false);
         RETURN;
-    ELSIF quarantine > 0 THEN -- it may have been resumed in the part that is lost
+    ELSIF quarantine > 0 THEN -- the failover may have lost an earlier handover of it
         r.answer := json_build_object('held',
             json_build_object('reason', 'quarantine', 'retry_after', quarantine));
         RETURN;
     END IF;
-    SELECT greatest(t, (leasehold.locate(own_key)).closed + 1, max(token) + 1) INTO drawn
+
+    -- Replace it with a lease whose token exceeds all others of the key.
+    SELECT greatest(t, (leasehold.locate(own_key)).closed + 1, max(token) + 1) INTO new_token
     FROM leasehold.claims WHERE key = own_key AND open AND token > 0 AND token >= claim.token;
     UPDATE leasehold.claims SET open = false, ends = t + leasehold.memory()
     WHERE id = o.old AND key = own_key;
-    drawn := leasehold.claim(o, t, drawn, NULL, NULL, false);
-    -- The waiters are granted later, so they need greater tokens.
-    place := drawn;
+    new_token := leasehold.claim(o, t, new_token, NULL, NULL, false);
+
+    -- The waiters are granted later, so they need still greater tokens.
+    waiter_token := new_token;
     FOR waiter IN SELECT id FROM leasehold.claims
         WHERE key = own_key AND open AND token > 0 AND token > claim.token AND state = 'waiting'
         ORDER BY token
     LOOP
-        place := place + 1;
-        UPDATE leasehold.claims SET token = place WHERE id = waiter AND key = own_key;
+        waiter_token := waiter_token + 1;
+        UPDATE leasehold.claims SET token = waiter_token WHERE id = waiter AND key = own_key;
     END LOOP;
-    r := (leasehold.granted(drawn, 0), true, leasehold.wake_first(own_key, drawn));
+    r := (leasehold.granted(new_token, 0), true, leasehold.wake_first(own_key, new_token));
 END $$;
 
--- The leases and the waiters of a key.
+-- The claims of a key that have not ended, without the waiters whose client has stopped polling.
+-- `OFFSET 0` keeps the planner from turning the index lookup into a join.
 CREATE OR REPLACE FUNCTION leasehold.live_claims(k text, t bigint) RETURNS SETOF leasehold.claims
 LANGUAGE plpgsql AS $$
 DECLARE located record := leasehold.locate(k);
@@ -129,7 +161,8 @@ BEGIN
             WHERE client = claim.client AND until > t OFFSET 0));
 END $$;
 
--- Ends the lease with this token, or all leases of the key if that is null.
+-- Ends the lease with this token, or all leases of the key if that is null, and tells their
+-- clients. As in `advance`, a released id stays refused for a while, and any other is freed.
 CREATE OR REPLACE FUNCTION leasehold.revoke_matching(k text, only_token numeric, t bigint,
     quarantine bigint, OUT r leasehold.result) LANGUAGE plpgsql AS $$
 BEGIN
@@ -151,57 +184,4 @@ CREATE OR REPLACE FUNCTION leasehold.revoke(k text, t bigint, quarantine bigint,
     OUT r leasehold.result) LANGUAGE sql AS $$
     SELECT * FROM leasehold.revoke_matching(k, NULL, t, quarantine)
 $$;
-
--- A lease that has expired during its minimum hold is shown as released.
-CREATE OR REPLACE FUNCTION leasehold.show(c leasehold.claims, t bigint) RETURNS json
-LANGUAGE sql STABLE AS $$
-    SELECT json_build_object(
-        'state', CASE WHEN c.state = 'held' AND leasehold.expiry(c) <= t
-            THEN 'released' ELSE c.state END,
-        'remaining', CASE WHEN c.state = 'held' AND leasehold.expiry(c) > t
-            THEN leasehold.expiry(c) ELSE c.ends END - t,
-        'holder', c.holder, 'lim', c.lim, 'permits', c.permits, 'token', c.token,
-        'age', greatest(t - c.since, 0))
-$$;
-
-CREATE OR REPLACE FUNCTION leasehold.inspect(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
-BEGIN
-    RETURN (SELECT coalesce(json_agg(leasehold.show(claim, t) ORDER BY token), '[]')
-        FROM leasehold.live_claims(k, t) AS claim);
-END $$;
-
-CREATE OR REPLACE FUNCTION leasehold.summary(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
-DECLARE
-    located record := leasehold.locate(k);
-    exclusive json; used numeric; limit_in_use bigint; greatest_limit bigint;
-BEGIN
-    SELECT json_agg(leasehold.show(claim, t)) FILTER (WHERE state <> 'waiting' AND lim = 0),
-        sum(permits) FILTER (WHERE state <> 'waiting' AND lim IS DISTINCT FROM 0),
-        max(lim) FILTER (WHERE state <> 'waiting' AND lim > 0), max(lim)
-    INTO exclusive, used, limit_in_use, greatest_limit
-    FROM leasehold.open_claims(k, located.low, located.older) AS claim
-    WHERE (state <> 'waiting' OR lim > 0) AND ends > t;
-    -- A waiter's ticket matters only if it would bring a limit that no lease has.
-    IF greatest_limit > coalesce(limit_in_use, 0) THEN
-        limit_in_use := coalesce((
-            SELECT lim FROM leasehold.open_claims(k, located.low, located.older)
-            WHERE lim > coalesce(limit_in_use, 0) AND ends > t AND leasehold.has_ticket(client, t)
-            LIMIT 1), limit_in_use);
-    END IF;
-    RETURN json_build_object('summary',
-        json_build_object('exclusive', exclusive, 'permits', used, 'lim', limit_in_use));
-END $$;
-
-CREATE OR REPLACE FUNCTION leasehold.list(o leasehold.op, t bigint) RETURNS json
-LANGUAGE plpgsql AS $$
-DECLARE last_character CONSTANT text := chr(1114111); -- U+10FFFF; no key has more than 128 of it
-BEGIN
-    RETURN (SELECT json_build_object('page',
-        coalesce(json_agg(json_build_array(key, leasehold.inspect(key, t)) ORDER BY key), '[]'))
-        FROM (SELECT DISTINCT key FROM leasehold.claims
-            WHERE key BETWEEN o.prefix AND o.prefix || repeat(last_character, 128) AND key > o.after
-                AND open AND token > 0 AND ends > t
-                AND (state <> 'waiting' OR leasehold.has_ticket(client, t))
-            ORDER BY key LIMIT o.page) AS page);
-END $$;
 

@@ -1,29 +1,41 @@
--- The backend, version 5. The files of this folder, in order, are one statement that installs,
+-- The backend, version 5. The files of this folder, in order, are one `DO` statement that installs,
 -- upgrades or repairs it. Leases, settings and grants stay, and clients go on working meanwhile.
 -- Instants are microseconds since 1970 on the server's clock, and durations are microseconds.
+--
+-- This first file opens the statement, switches to the role that owns the installation, and notes
+-- what exists already. 13_end.sql uses those notes, and closes the statement.
 DO $install$ DECLARE
     this_version CONSTANT int := 5;
     -- The first number of an advisory lock: `LHLN` in ASCII.
     schema_locks CONSTANT int := 1279806542;
-    caller pg_catalog.text := pg_catalog.current_setting('role');
+    -- The caller's settings, which are restored at the end.
+    callers_role pg_catalog.text := pg_catalog.current_setting('role');
     callers_timeout pg_catalog.text := pg_catalog.current_setting('lock_timeout');
     callers_path pg_catalog.text := pg_catalog.current_setting('search_path');
+    -- Evaluated for its effect: no function of another user may run with the installer's rights.
     safe_path pg_catalog.text := pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
     needs_set boolean := current_setting('server_version_num')::int >= 160000;
     membership pg_catalog.text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
-    owner pg_catalog.name; stored int; lost_claims boolean; existing pg_catalog.oid[];
-    relations pg_catalog.oid[]; missing pg_catalog.text[]; routine pg_catalog.text;
+    owner pg_catalog.name;
+    stored_version int;             -- null for a first installation
+    lost_claims boolean;            -- whether the table of leases was dropped
+    existing pg_catalog.oid[];      -- the relations and routines from before this run
+    relations pg_catalog.oid[];     -- the backend's tables and its sequence
+    new_routines pg_catalog.text[]; -- the routines for clients that this run creates
+    routine pg_catalog.text;
+-- `EXIT installation` skips the rest of the inner block, and still restores the settings.
 BEGIN <<installation>> BEGIN
--- One installer of a schema at a time, as for the fence.
+-- One installer of a schema at a time.
 PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leasehold'));
 
+-- An existing installation keeps its owner. A new one belongs to the current user, unless that user
+-- expires and will be dropped with all that it owns. It then goes to the owner of the fence.
 owner := coalesce(
     (SELECT pg_get_userbyid(proowner) FROM pg_catalog.pg_proc
         WHERE pronamespace = 'leasehold'::regnamespace AND proname = 'apply'),
     (SELECT tableowner FROM pg_catalog.pg_tables
         WHERE schemaname = 'leasehold' AND tablename = 'meta'),
-    -- A user that expires leaves it to the owner of the fence, where the reason is given.
     (SELECT tableowner FROM pg_catalog.pg_tables, pg_catalog.pg_roles
         WHERE schemaname = 'leasehold' AND tablename = 'fences' AND rolname = current_user
             AND isfinite(rolvaliduntil) AND NOT rolsuper AND pg_has_role(tableowner, membership)),
@@ -34,19 +46,23 @@ IF NOT pg_has_role(owner, membership) THEN
             CASE WHEN needs_set THEN ' WITH SET TRUE' END);
     EXIT installation;
 END IF;
--- Calls have the rights of the owner, who must therefore own all that is created here.
+
+-- Clients' calls run with the rights of the owner, who must therefore own all that is created here.
 PERFORM set_config('role', owner, true);
--- All calls queue behind a change of a table, which itself waits for a dump that has read it.
+-- A change of a table waits for any running dump, and blocks all calls meanwhile. So give up soon.
 SET LOCAL lock_timeout = '300ms';
 
+-- Never downgrade a newer installation.
 IF to_regclass('leasehold.meta') IS NOT NULL THEN
-    SELECT max(version) INTO stored FROM leasehold.meta;
+    SELECT max(version) INTO stored_version FROM leasehold.meta;
 END IF;
-EXIT installation WHEN stored > this_version;
+EXIT installation WHEN stored_version > this_version;
+
+-- Note what exists before anything is created.
 existing := ARRAY(SELECT oid FROM pg_class WHERE relnamespace = 'leasehold'::regnamespace
     UNION ALL SELECT oid FROM pg_proc WHERE pronamespace = 'leasehold'::regnamespace);
-lost_claims := stored IS NOT NULL AND to_regclass('leasehold.claims') IS NULL;
-missing := ARRAY(SELECT name
+lost_claims := stored_version IS NOT NULL AND to_regclass('leasehold.claims') IS NULL;
+new_routines := ARRAY(SELECT name
     FROM unnest(ARRAY['leasehold.run', 'leasehold.apply', 'leasehold.status']) AS name
     WHERE to_regproc(name) IS NULL);
 

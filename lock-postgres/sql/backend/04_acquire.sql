@@ -2,20 +2,27 @@
 --
 -- `acquire` serves a try, the first request of a waiter, and each of its polls. It first advances
 -- the queue of each key, and notes what is in the way. Then one of these applies:
--- - The id has a lease or an offer already, which is granted to it.
+-- - The id already has a lease, or an *offer* that reserves the key for it. That is granted.
 -- - Nothing is in the way, so a new lease is stored.
 -- - The request waits, so it gets or keeps a place in the queue.
 -- - It does not wait, or its time is up, so it is refused and has no place.
+--
+-- `t` is the current time, `k` a key, `o` an operation, and `r` its result. 02_helpers.sql explains
+-- the other common parameters, and 01_tables.sql the columns of `claims`.
 
+-- The response for a lease that began `age` ago.
 CREATE OR REPLACE FUNCTION leasehold.granted(token bigint, age bigint) RETURNS json
 LANGUAGE sql STABLE AS
 $$ SELECT ('{"granted":{"token":' || token::text || ',"age":' || age::text || '}}')::json $$;
 
--- Stores a request as a lease or as a waiter, and returns its token, which is at least `drawn`.
+-- Stores a request on each of its keys: as a waiter if it `waits`, and otherwise as a lease.
+-- Returns its token, which is at least `drawn`. `bound` and `below` are the scan hint, `low` and
+-- `older`.
 CREATE OR REPLACE FUNCTION leasehold.claim(o leasehold.op, t bigint, drawn bigint, bound bigint,
     below bigint[], waits boolean) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
-    -- The floor is read last: a sweep may have deleted claims before the caller read them.
+    -- The token must also exceed those of deleted claims. The floor is read only now, since a sweep
+    -- may have deleted claims just before the caller looked for them.
     SELECT greatest(drawn, floor + 1) INTO drawn FROM leasehold.settings();
     INSERT INTO leasehold.claims
     SELECT o.id, drawn, coalesce(bound, drawn),
@@ -30,41 +37,59 @@ BEGIN
     RETURN drawn;
 END $$;
 
--- One try if `wait` is null. Otherwise the request takes or keeps its place in the queue of its one
--- key, and gives it up if `wait` is 0. The operation `poll` asks for all of its client's waiters of
--- the key: those with an offer are woken.
+-- If `o.wait` is null, this is a single try, on one or more keys. Otherwise the request takes or
+-- keeps its place in the queue of its one key, and gives that up if `o.wait` is 0. The operation
+-- `poll` also wakes the client's other waiters on the key that have an offer.
 CREATE OR REPLACE FUNCTION leasehold.acquire(o leasehold.op, t bigint, quarantine bigint,
     floor bigint DEFAULT NULL, present text DEFAULT NULL, OUT r leasehold.result)
 LANGUAGE plpgsql AS $$
 DECLARE
     max_ahead CONSTANT int := 300;
-    each_key text; claim leasehold.claims; head leasehold.head; in_the_way leasehold.head;
-    reason text; own_tokens bigint[]; lowest_token bigint; limit_in_use bigint; ahead bigint;
-    start bigint; drawn bigint := t; held_for bigint;
+    each_key text;
+    claim leasehold.claims;    -- the request's own claim on `each_key`; all null if it has none
+    head leasehold.head;       -- the head of the queue of `each_key`
+    in_the_way leasehold.head; -- that of the first key that blocks the request
+    refusal_reason text;       -- why the request is blocked; null if it is not
+    own_tokens bigint[];       -- the tokens of the leases and offers that the id has already
+    lowest_token bigint;       -- a scan hint that is valid for all of the keys
+    limit_in_use bigint;       -- the limit of the semaphore on `each_key`
+    ahead bigint;              -- the number of waiters ahead, up to `max_ahead`
+    lease_start bigint;
+    min_token bigint := t;     -- the lowest token that a new claim may get
+    held_for bigint;           -- the age of the first blocking lease
 BEGIN
+    -- 1. Examine each key. After the loop, `claim` and `head` are those of the last key, which is
+    --    the only key of a waiter.
     FOREACH each_key IN ARRAY o.keys LOOP
+        -- The id's open claim, or a tombstone that still refuses the id.
         SELECT * INTO claim FROM leasehold.claims
         WHERE id = o.id AND key = each_key AND (open OR ends > t AND ttl IS DISTINCT FROM 0);
-        -- Who has its lease needs nothing of the others, unless it polls for other sharers.
+
+        -- Advance the queue, unless the id already has a lease or an offer. A poll for a shared
+        -- lease advances it even then, for the client's other waiters.
         IF (claim.open AND claim.ends > t AND claim.state IN ('held', 'offered')
             AND (claim.lim = 0 OR o.op <> 'poll')) IS NOT TRUE
         THEN
             head := leasehold.advance(each_key, t, quarantine, floor, present);
             r.messages := r.messages || head.messages
                 || CASE o.op WHEN 'poll' THEN head.reminders END;
+            -- That may have closed the claim, or made it an offer.
             IF claim.open THEN
                 SELECT * INTO claim FROM leasehold.claims
                 WHERE id = o.id AND key = each_key AND ends > t;
             END IF;
         END IF;
+
         IF claim.id IS NOT NULL THEN
+            -- A known id may only repeat its request, and only while its claim is open.
             IF NOT claim.open OR (claim.lim, claim.permits) IS DISTINCT FROM (o.lim, o.permits)
                 OR claim.state = 'released' AND o.wait IS NOT NULL
             THEN
                 r.answer := '"id_reused"';
                 RETURN;
             ELSIF claim.state IN ('held', 'offered') THEN
-                -- A failover may have lost the revocation of an expired lease, and the next grant.
+                -- Step 2 would revive a lease that has expired during its minimum hold. But a
+                -- failover may have lost its revocation, and the grant to the next holder.
                 IF quarantine > 0 AND leasehold.expiry(claim) <= t THEN
                     r.answer := json_build_object('held', json_build_object(
                         'reason', 'quarantine', 'kept', true, 'retry_after', quarantine));
@@ -74,6 +99,7 @@ BEGIN
                 CONTINUE;
             END IF;
         ELSIF o.lim > 0 THEN
+            -- A new request for a semaphore must have the same limit as its holders and waiters.
             SELECT lim INTO limit_in_use FROM leasehold.open_claims(each_key, head.low, head.older)
             WHERE ends > t AND lim > 0
                 AND (lim = o.lim OR state <> 'waiting' OR leasehold.has_ticket(client, t))
@@ -83,55 +109,64 @@ BEGIN
                 RETURN;
             END IF;
         END IF;
-        IF reason IS NULL AND (quarantine > 0 OR head.waits OR claim.open
+
+        -- Note the first key that blocks the request. An open claim is still a waiter here.
+        IF refusal_reason IS NULL AND (quarantine > 0 OR head.waits OR claim.open
             OR NOT leasehold.fits(head.used, least(head.lim, o.lim), o.permits))
         THEN
             in_the_way := head;
-            reason := CASE WHEN quarantine > 0 THEN 'quarantine'
+            refusal_reason := CASE WHEN quarantine > 0 THEN 'quarantine'
                 WHEN head.waits AND head.last IS DISTINCT FROM claim.token THEN 'queue'
                 ELSE 'lease' END;
         END IF;
-        drawn := greatest(drawn, head.closed + 1, head.last + 1);
+        min_token := greatest(min_token, head.closed + 1, head.last + 1);
         lowest_token := least(lowest_token, head.older[1], head.low);
     END LOOP;
 
-    -- A repeated acquire, or a waiter who takes an offer. That lease began with the offer. One that
-    -- has expired during its minimum hold is granted again, since nobody else has had the key.
+    -- 2. Grant what the id already has, if it has the same token on all keys. This is a repeated
+    --    acquire, or a waiter that accepts an offer, whose lease began with that offer. A lease
+    --    that has expired during its minimum hold is granted again, since nobody else has had the
+    --    key.
     IF own_tokens IS NOT NULL THEN
         r.answer := '"id_reused"';
         IF cardinality(own_tokens) = cardinality(o.keys) AND claim.token = ALL (own_tokens) THEN
-            start := CASE WHEN claim.state = 'offered' AND o.wait IS NOT NULL
+            lease_start := CASE WHEN claim.state = 'offered' AND o.wait IS NOT NULL
                 THEN claim.since ELSE t END;
             FOREACH each_key IN ARRAY o.keys LOOP
                 UPDATE leasehold.claims own
-                SET state = 'held', ends = greatest(ends, start + o.ttl, since + hold),
+                SET state = 'held', ends = greatest(ends, lease_start + o.ttl, since + hold),
                     ttl = CASE WHEN hold IS NULL THEN ttl
-                        ELSE greatest(leasehold.expiry(own), start + o.ttl) - since END
+                        ELSE greatest(leasehold.expiry(own), lease_start + o.ttl) - since END
                 WHERE id = o.id AND key = each_key;
             END LOOP;
-            r := (leasehold.granted(claim.token, greatest(t - start, 0)), true, r.messages);
+            r := (leasehold.granted(claim.token, greatest(t - lease_start, 0)), true, r.messages);
         END IF;
         RETURN;
     END IF;
 
-    IF reason IS NULL OR o.wait > 0 AND claim.id IS NULL THEN
+    -- 3. Store a new lease or a new waiter, prolong a wait, or leave the queue at the deadline.
+    IF refusal_reason IS NULL OR o.wait > 0 AND claim.id IS NULL THEN
+        -- `advance` has stopped at the first waiter, so look for the last one.
         IF head.waits THEN
-            SELECT greatest(drawn, max(token) + 1) INTO drawn FROM leasehold.claims
-            WHERE key = each_key AND open AND token > 0 AND token >= drawn;
+            SELECT greatest(min_token, max(token) + 1) INTO min_token FROM leasehold.claims
+            WHERE key = each_key AND open AND token > 0 AND token >= min_token;
         END IF;
         IF cardinality(o.keys) > 1 THEN
             head.low := lowest_token;
             head.older := NULL;
         END IF;
-        claim.token := leasehold.claim(o, t, drawn, head.low, head.older, reason IS NOT NULL);
+        claim.token := leasehold.claim(o, t, min_token, head.low, head.older,
+            refusal_reason IS NOT NULL);
     ELSIF o.wait > 0 AND claim.ends < t + o.wait - leasehold.patience() THEN
-        -- A place from version 1, or the same id with a later deadline.
+        -- The id now has a later deadline, or its claim was stored by version 1.
         UPDATE leasehold.claims SET ends = t + o.wait WHERE id = o.id AND key = each_key;
     ELSIF o.wait = 0 THEN
         r.messages := r.messages || (leasehold.release(o, t, quarantine)).messages;
     END IF;
 
-    IF reason IS NULL THEN
+    -- 4. Respond. A waiter learns how many are ahead, and any other refused request learns the age
+    --    of the blocking lease.
+    IF refusal_reason IS NULL THEN
         r := (leasehold.granted(claim.token, 0), true, r.messages);
         RETURN;
     END IF;
@@ -142,13 +177,13 @@ BEGIN
             WHERE key = each_key AND open AND token > 0
                 AND token >= head.last AND token < claim.token AND state = 'waiting'
             LIMIT max_ahead) AS waiters;
-    ELSIF in_the_way.used > 0 THEN -- for a try, and for the error of a waiter that gives up
+    ELSIF in_the_way.used > 0 THEN
         SELECT greatest(t - since, 0) INTO held_for
         FROM leasehold.open_claims(each_key, in_the_way.low, in_the_way.older)
         WHERE state <> 'waiting' AND ends > t LIMIT 1;
     END IF;
     r.answer := json_build_object('held', json_build_object(
-        'reason', reason, 'holders', in_the_way.holders, 'ahead', ahead,
+        'reason', refusal_reason, 'holders', in_the_way.holders, 'ahead', ahead,
         'kept', claim.id IS NOT NULL, 'held_for', held_for,
         'retry_after', CASE WHEN quarantine > 0 THEN quarantine ELSE in_the_way.soonest END));
 END $$;

@@ -1,55 +1,18 @@
--- The queue of a key, and the helpers that all operations share.
+-- The queue of a key.
 --
 -- A *claim* is the row of one request on one key. Its token is also its place in the queue, so the
 -- open claims of a key, ordered by token, are its leases followed by its waiters. `advance` walks
--- them in that order: it closes those that have ended, and offers the key to the waiters that fit.
+-- them in that order. It closes those that have ended, and gives each waiter that fits an *offer*,
+-- which reserves the key until that waiter's next call.
 --
--- In all files, the parameter `t` is the present instant, `k` a key, `o` an operation and `r` its
--- result. Renaming them would drop their functions under running calls. `quarantine` is for how
--- much longer nothing may be granted. `floor` and `present` save a query if the caller has them:
--- the floor as it was at any earlier time, and a client that has a ticket.
+-- `k` is a key, and `t` the current time. 02_helpers.sql explains the other common parameters, and
+-- 01_tables.sql the columns. The condition `token > 0` selects the partial index `claims_by_key`.
 
-CREATE OR REPLACE FUNCTION leasehold.clock() RETURNS bigint LANGUAGE sql AS
-$$ SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint $$;
-
-CREATE OR REPLACE FUNCTION leasehold.micros(span interval) RETURNS bigint LANGUAGE sql IMMUTABLE AS
-$$ SELECT (date_part('epoch', span) * 1000000)::bigint $$;
-
--- The row of `meta`, without a look at the dead versions that sweeps have left.
-CREATE OR REPLACE FUNCTION leasehold.settings() RETURNS SETOF leasehold.meta LANGUAGE sql STABLE AS
-$$ SELECT * FROM leasehold.meta ORDER BY swept DESC LIMIT 1 $$;
-
--- How long a ticket or an offer lasts, unless its client calls again.
-CREATE OR REPLACE FUNCTION leasehold.patience() RETURNS bigint LANGUAGE sql IMMUTABLE AS
-$$ SELECT leasehold.micros('3 seconds') $$;
-
--- How long a used id is refused: longer than an acquire can be under way.
-CREATE OR REPLACE FUNCTION leasehold.memory() RETURNS bigint LANGUAGE sql IMMUTABLE AS
-$$ SELECT leasehold.micros('10 seconds') $$;
-
-CREATE OR REPLACE FUNCTION leasehold.fits(used bigint, lim bigint, permits bigint) RETURNS boolean
-LANGUAGE sql IMMUTABLE AS $$ SELECT used IS NULL OR lim IS NULL OR used + permits <= lim $$;
-
--- When a lease or an offer expires. A longer minimum hold keeps the claim open beyond that: `ends`
--- is then the end of the hold, and `ttl` says how long after `since` the lease itself expires.
-CREATE OR REPLACE FUNCTION leasehold.expiry(c leasehold.claims) RETURNS bigint
-LANGUAGE sql IMMUTABLE AS $$
-    SELECT CASE WHEN c.ends = c.since + c.hold THEN least(c.ends, c.since + c.ttl) ELSE c.ends END
-$$;
-
--- Tells a waiter to ask again. Anybody can listen, so this has only the beginning of its id.
-CREATE OR REPLACE FUNCTION leasehold.wake(client text, id uuid) RETURNS text LANGUAGE sql STABLE AS
-$$ SELECT client || ' wake ' || left(id::text, 8) $$;
-
-CREATE OR REPLACE FUNCTION leasehold.has_ticket(name text, t bigint) RETURNS boolean
-LANGUAGE plpgsql AS $$
-BEGIN
-    PERFORM FROM leasehold.clients WHERE client = name AND until > t LIMIT 1;
-    RETURN FOUND;
-END $$;
-
--- Where the open claims of a key are. Closed claims up to the floor may have been deleted, and
--- would all be read in vain.
+-- Returns the greatest token of the key's closed claims as `closed`, and a scan hint: every open
+-- claim has a token that is at least `low`, or is listed in `older`.
+--
+-- The hint comes from the newest closed claim, or else from the newest open one. Closed claims up
+-- to the floor are not searched, since the sweep may have left only dead rows of them.
 CREATE OR REPLACE FUNCTION leasehold.locate(k text, floor bigint DEFAULT NULL, OUT closed bigint,
     OUT low bigint, OUT older bigint[]) LANGUAGE plpgsql AS $$
 BEGIN
@@ -63,8 +26,8 @@ BEGIN
     END IF;
 END $$;
 
--- The open claims of a key, given the `low` and `older` from `locate`. They are in the order of
--- their tokens, so leases come before waiters.
+-- The open claims of a key, in the order of their tokens. `bound` and `below` are the `low` and
+-- `older` of a scan hint.
 CREATE OR REPLACE FUNCTION leasehold.open_claims(k text, bound bigint, below bigint[])
 RETURNS SETOF leasehold.claims LANGUAGE sql STABLE AS $$
     SELECT claim.* FROM unnest(below) AS wanted, LATERAL (SELECT * FROM leasehold.claims
@@ -73,7 +36,8 @@ RETURNS SETOF leasehold.claims LANGUAGE sql STABLE AS $$
         WHERE key = k AND open AND token > 0 AND token >= bound ORDER BY token)
 $$;
 
--- Closes what has ended, and offers the key to the first waiters if they fit.
+-- Closes the claims that have ended, and offers the key to the first waiters if they fit. Returns
+-- what it has found up to the first blocked waiter.
 CREATE OR REPLACE FUNCTION leasehold.advance(k text, t bigint, quarantine bigint,
     floor bigint DEFAULT NULL, present text DEFAULT NULL, OUT h leasehold.head)
 LANGUAGE plpgsql AS $$
@@ -81,20 +45,26 @@ DECLARE
     head ALIAS FOR h;
     max_older CONSTANT int := 200;
     located record := leasehold.locate(k, floor);
-    claim record; scan refcursor; asker text := present;
+    claim record;
+    scan refcursor;
+    asker text := present; -- `present` itself changes to the last client that was found alive
 BEGIN
     head.closed := located.closed;
-    -- A loop over a query would read dozens of waiters ahead, and this needs only the first.
+
+    -- A cursor, because a `FOR` loop would prefetch dozens of waiters, and this may need only one.
     IF located.older IS NULL THEN
         OPEN scan NO SCROLL FOR SELECT * FROM leasehold.claims
         WHERE key = k AND open AND token > 0 AND token >= located.low ORDER BY token;
     ELSE
         OPEN scan NO SCROLL FOR SELECT * FROM leasehold.open_claims(k, located.low, located.older);
     END IF;
+
     LOOP
         FETCH scan INTO claim;
         EXIT WHEN NOT FOUND;
         head.last := claim.token;
+
+        -- A waiter whose client has stopped polling ends now.
         IF claim.state = 'waiting' AND claim.client IS DISTINCT FROM present THEN
             IF leasehold.has_ticket(claim.client, t) THEN
                 present := claim.client;
@@ -102,6 +72,9 @@ BEGIN
                 claim.ends := t;
             END IF;
         END IF;
+
+        -- Close a claim that has ended. A released id stays refused for a while, and any other is
+        -- freed by a `ttl` of 0.
         IF claim.ends <= t THEN
             UPDATE leasehold.claims SET open = false,
                 ttl = CASE state WHEN 'released' THEN ttl ELSE 0 END,
@@ -109,7 +82,9 @@ BEGIN
             WHERE id = claim.id AND key = k;
             CONTINUE;
         END IF;
-        -- A lease that has outlasted a later claim is named, so that `low` can pass it.
+
+        -- Build the new scan hint. A lease that has outlasted a later claim is listed in `older`,
+        -- so that `low` can move past the dead rows behind that lease.
         IF claim.state <> 'waiting' AND claim.token < located.closed AND head.low IS NULL
             AND coalesce(cardinality(head.older), 0) < max_older
         THEN
@@ -117,6 +92,8 @@ BEGIN
         ELSE
             head.low := coalesce(head.low, claim.token);
         END IF;
+
+        -- Stop at a waiter that does not fit, and make an offer to one that does.
         IF claim.state = 'waiting' THEN
             head.waits := quarantine > 0
                 OR NOT leasehold.fits(head.used, least(head.lim, claim.lim), claim.permits);
@@ -129,6 +106,8 @@ BEGIN
         ELSIF claim.state = 'offered' AND claim.client = asker THEN
             head.reminders := head.reminders || leasehold.wake(claim.client, claim.id);
         END IF;
+
+        -- The claim is a lease, an offer or a minimum hold, so it occupies the key.
         head.used := coalesce(head.used, 0) + claim.permits;
         head.lim := least(head.lim, claim.lim);
         head.soonest := least(head.soonest, claim.ends - t);
@@ -137,7 +116,8 @@ BEGIN
     CLOSE scan;
 END $$;
 
--- Wakes the first waiter behind a lease that now ends sooner than that waiter was told.
+-- Wakes the first waiter behind the lease with the token `behind`. Call this when that lease may
+-- end sooner than the waiter was told.
 CREATE OR REPLACE FUNCTION leasehold.wake_first(k text, behind bigint) RETURNS text[]
 LANGUAGE sql AS $$
     SELECT ARRAY[leasehold.wake(client, id)] FROM leasehold.claims

@@ -1,51 +1,64 @@
 -- Tables and types. Each is created as version 1 had it, and then gets what later versions added.
 -- A new table or column stops a logical subscriber that lacks it, so versions 4 and 5 add neither.
+--
+-- A *claim* is one request on one key: a lease, a waiter, or the tombstone of either. The *sweep*
+-- is the periodic deletion of old rows. A *quarantine* refuses all new leases after a failover.
 
--- One row. A copy of another database's data brings a second: see `merge_settings`.
+-- The settings and the global state, in one row. A copy of another database's data adds a second
+-- row, until `merge_settings` removes it.
 IF to_regclass('leasehold.meta') IS NULL THEN
     CREATE TABLE leasehold.meta (
         version       int PRIMARY KEY DEFAULT 1,
         oldest_client int NOT NULL DEFAULT 1,    -- clients made for an older version are refused
         failover_wait interval NOT NULL DEFAULT '30s'
             CHECK (failover_wait BETWEEN '0' AND '30 days'),
-        timeline      text,                      -- see `history`
+        timeline      text,                      -- what detects a failover; see `history`
         closed_until  bigint NOT NULL DEFAULT 0, -- the end of the quarantine
         floor         bigint NOT NULL DEFAULT 0, -- no deleted claim had a greater token
-        swept         bigint NOT NULL DEFAULT 0
+        swept         bigint NOT NULL DEFAULT 0  -- the time of the last complete sweep
     );
 END IF;
--- Every call reads this table first. So from here on none is under way, and one that has begun in
--- `apply` of version 1 goes on with the new functions: they take the arguments that it passes.
+
+-- The upgrade from version 1. Every call reads `meta` first, so the `ALTER TABLE` waits for running
+-- calls and blocks new ones. The old functions can then be dropped: a blocked call goes on with
+-- their replacements, which accept the same arguments.
 IF NOT EXISTS (SELECT FROM pg_catalog.pg_attribute
     WHERE attrelid = 'leasehold.meta'::regclass AND attname = 'unswept')
 THEN
-    -- The second in which the next sweep begins.
+    -- Where the next sweep starts: it skips rows that ended before this second.
     ALTER TABLE leasehold.meta ADD unswept bigint NOT NULL DEFAULT 0;
     IF to_regtype('leasehold.head') IS NOT NULL THEN
         DROP TYPE leasehold.head CASCADE; -- with the function `advance`
         DROP FUNCTION IF EXISTS leasehold.claim, leasehold.acquire, leasehold.release;
     END IF;
 END IF;
--- Each sweep writes a new version of the row. This finds the newest.
+
+-- Each sweep leaves a dead version of the row. This index finds the newest without reading those.
 IF to_regclass('leasehold.meta_swept_pkey') IS NULL THEN
     ALTER TABLE leasehold.meta DROP CONSTRAINT IF EXISTS meta_pkey,
         ADD CONSTRAINT meta_swept_pkey PRIMARY KEY (swept);
 END IF;
 
--- Offered: granted to a waiter who does not know yet. Released: taken only for its minimum hold.
+-- The state of a claim:
+-- - waiting: in the queue.
+-- - offered: the key is reserved for this waiter, which accepts it with its next call.
+-- - held: a lease.
+-- - released: the lease is over, but its minimum hold still blocks the key.
 IF to_regtype('leasehold.state') IS NULL THEN
     CREATE TYPE leasehold.state AS ENUM ('waiting', 'offered', 'held', 'released');
 END IF;
 
--- A row for each request and key. A closed one remembers its token, and that its id was used.
+-- A claim is *open* until it ends. It then stays as a tombstone, which keeps later tokens above its
+-- own, and refuses a delayed request with its id.
 IF to_regclass('leasehold.claims') IS NULL THEN
     CREATE TABLE leasehold.claims (
         id      uuid,
-        token   bigint NOT NULL, -- drawn on arrival, so it is also the place in the queue; 0: none
-        low     bigint NOT NULL, -- see `older`
-        ends    bigint NOT NULL, -- of the lease and its hold, the offer, the wait, or the memory
-        since   bigint,
-        ttl     bigint,          -- 0: it has lapsed, and its id is free whatever the clock says
+        token   bigint NOT NULL, -- drawn on arrival, so it is also the place in the queue; 0 in
+                                 -- the tombstone for a release of an unknown id
+        low     bigint NOT NULL, -- see the column `older` below
+        ends    bigint NOT NULL, -- the end of the wait, offer, lease, minimum hold or tombstone
+        since   bigint,          -- the start of the wait or the lease
+        ttl     bigint,          -- 0 marks a claim that expired or was revoked, whose id is free
         hold    bigint,          -- the minimum hold; see `expiry`
         permits bigint,
         lim     bigint,          -- the limit of permits; 0: exclusive; null: no limit
@@ -53,26 +66,28 @@ IF to_regclass('leasehold.claims') IS NULL THEN
         open    boolean NOT NULL,
         key     text COLLATE "C",
         holder  text,
-        client  text             -- who gets its messages
+        client  text             -- the process that gets messages about the claim
     ) WITH (
         autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 5000,
-        vacuum_truncate = off -- it would lock the table
+        vacuum_truncate = off -- truncating would lock the table
     );
 END IF;
 IF NOT EXISTS (SELECT FROM pg_catalog.pg_attribute
     WHERE attrelid = 'leasehold.claims'::regclass AND attname = 'older')
 THEN
-    -- Every open claim of the key has one of these tokens, or one from `low` on. That stays true,
-    -- since tokens grow. So scans skip the dead rows that an old snapshot keeps.
+    -- `low` and `older` are a hint for scans. Every open claim of the key has a token that is at
+    -- least `low`, or is listed in `older`. That stays true, since tokens only grow. Scans thus
+    -- skip the dead rows that a long transaction keeps from being vacuumed.
     ALTER TABLE leasehold.claims ADD older bigint[];
 END IF;
 IF to_regclass('leasehold.claims_pkey') IS NULL THEN
     ALTER TABLE leasehold.claims ADD PRIMARY KEY (id, key);
 END IF;
+-- Queries repeat `token > 0` to use this index, and omit it to stay on the primary key.
 IF to_regclass('leasehold.claims_by_key') IS NULL THEN
     CREATE INDEX claims_by_key ON leasehold.claims (key, open, token) WHERE token > 0;
 END IF;
--- These two are for the sweep, and written so that no other query can use them.
+-- The next two indexes are for the sweep, and written so that no other query can use them.
 IF to_regclass('leasehold.claims_by_end') IS NULL THEN
     CREATE INDEX claims_by_end ON leasehold.claims ((ends / 1000000));
 END IF;
@@ -81,10 +96,12 @@ IF to_regclass('leasehold.claims_by_client') IS NULL THEN
     WHERE open AND state = 'waiting' AND client IS NOT NULL;
 END IF;
 
--- Tickets: a client keeps all its places in queues until its last one ends.
+-- A row is a *ticket*: proof that a client process is alive `until` then. A client gets new tickets
+-- by polling, and its waiters lose their places when its last ticket ends.
 IF to_regclass('leasehold.clients') IS NULL THEN
     CREATE TABLE leasehold.clients (client text, until bigint, PRIMARY KEY (client, until))
     WITH (vacuum_truncate = off);
+    -- Those who wait during an upgrade get a first ticket, for 3 seconds.
     INSERT INTO leasehold.clients
     SELECT DISTINCT client, (date_part('epoch', clock_timestamp()) + 3) * 1000000
     FROM leasehold.claims WHERE open AND state = 'waiting' ON CONFLICT DO NOTHING;
@@ -93,13 +110,13 @@ IF to_regclass('leasehold.clients_by_end') IS NULL THEN
     CREATE INDEX clients_by_end ON leasehold.clients ((until / 1000000));
 END IF;
 
--- See `flush`. Whoever could dump the schema without it still can.
+-- The function `flush` writes to this sequence. It is public, so that adding it breaks no dump.
 IF to_regclass('leasehold.flushes') IS NULL THEN
     CREATE SEQUENCE leasehold.flushes;
     GRANT SELECT ON SEQUENCE leasehold.flushes TO PUBLIC;
 END IF;
 
--- An operation as a client sends it. Each kind uses some of the fields.
+-- An operation as a client sends it. `op` is its kind, and each kind uses some of the other fields.
 IF to_regtype('leasehold.op') IS NULL THEN
     CREATE TYPE leasehold.op AS (
         op text, keys text[], id uuid, old uuid, lim bigint, permits bigint, ttl bigint,
@@ -112,18 +129,20 @@ IF to_regtype('leasehold.result') IS NULL THEN
     CREATE TYPE leasehold.result AS (answer json, durable boolean, messages text[]);
 END IF;
 
--- The leases of a key, and its first waiter.
+-- The head of a key's queue, as `advance` finds it: the leases, and the first blocked waiter.
 IF to_regtype('leasehold.head') IS NULL THEN
     CREATE TYPE leasehold.head AS (
-        used bigint, lim bigint,    -- the permits of the leases, and their least limit
-        soonest bigint,             -- after how long the first lease ends
-        holders text[],
-        waits boolean,              -- whether there is a waiter, whose token `last` is then
-        last bigint,                -- the last token that was read
-        closed bigint,              -- no closed or deleted claim has a greater token
-        low bigint, older bigint[], -- for a new claim
-        messages text[],
-        reminders text[]            -- for the earlier offers to the client that asks
+        used bigint,     -- the permits of all leases; null if there is no lease
+        lim bigint,      -- the lowest limit among the leases
+        soonest bigint,  -- the time until the first lease ends
+        holders text[],  -- the holders of the first five leases
+        waits boolean,   -- whether a waiter is blocked
+        last bigint,     -- the last token that was read, which is that of any blocked waiter
+        closed bigint,   -- no closed or deleted claim has a greater token
+        low bigint,      -- the scan hint for a new claim, with `older`
+        older bigint[],
+        messages text[], -- wake the waiters that have just got an offer
+        reminders text[] -- wake the calling client's waiters that had an offer before
     );
 END IF;
 

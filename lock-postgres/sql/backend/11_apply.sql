@@ -1,95 +1,53 @@
--- Runs a batch of operations in one transaction. `apply`, at the end of this file, has these steps:
+-- `apply` runs a batch of operations in one transaction, with the rights of the schema's owner:
 --
 -- 1. Lock the keys. An operation whose key stays locked gets the response `busy`.
 -- 2. Read the settings, and begin a quarantine if the server may have lost leases.
--- 3. Run uncontended acquires and releases by fast paths, of one statement each.
+-- 3. Run uncontended acquires and releases by fast paths.
 -- 4. Pass each remaining operation to its own function, in order.
--- 5. Decide whether the commit must be durable.
-
--- The first number of the advisory locks on keys: `LHLM` in ASCII.
-CREATE OR REPLACE FUNCTION leasehold.key_locks() RETURNS int LANGUAGE sql IMMUTABLE AS
-$$ SELECT 1279806541 $$;
-
--- Locks a key that another call has. With a time to give up at, says whether that has succeeded.
-CREATE OR REPLACE FUNCTION leasehold.wait_for_key(k text, give_up timestamptz) RETURNS boolean
-LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
-DECLARE
-    max_millis CONSTANT int := 1000;
-    millis int := ceil(date_part('epoch', give_up - clock_timestamp()) * 1000);
-BEGIN
-    IF millis <= 0 THEN RETURN false; END IF;
-    PERFORM set_config('lock_timeout', least(millis, max_millis)::text, true);
-    PERFORM pg_advisory_xact_lock(leasehold.key_locks(), hashtext(k));
-    RETURN true;
-EXCEPTION WHEN lock_not_available THEN
-    IF give_up IS NULL THEN RAISE; END IF;
-    RETURN false;
-END $$;
-
--- Locks the rows that these operations can change. Returns the keys of those that others have.
-CREATE OR REPLACE FUNCTION leasehold.lock_rows(ops jsonb) RETURNS text[] LANGUAGE sql AS $$
-    SELECT array_agg(each_key)
-    FROM (SELECT each_key, array_agg((op ->> 'id')::uuid) AS ids
-        FROM jsonb_array_elements(ops) AS op, jsonb_array_elements_text(op -> 'keys') AS each_key
-        GROUP BY each_key) AS asked
-    WHERE EXISTS (
-        SELECT FROM (SELECT id FROM leasehold.claims WHERE key = each_key AND open AND token > 0
-            UNION SELECT id FROM leasehold.claims
-            WHERE id = ANY (ids) AND key = each_key OFFSET 0) AS claim
-        WHERE NOT EXISTS (SELECT FROM leasehold.claims
-            WHERE id = claim.id AND key = each_key FOR UPDATE SKIP LOCKED))
-$$;
-
--- A commit waits for the disk and the standbys only if its transaction has written to the WAL. This
--- does so without a dead row.
+-- 5. Add messages about the server's state.
+-- 6. Decide whether the commit must be durable.
 --
--- While a synchronous standby is away, the session of a process that has ended waits on. So one of
--- the waiting commits holds a lock, and stores when it began. Once that is longer ago than any
--- client waits, further calls fail at this lock, and their sessions don't pile up.
-CREATE OR REPLACE FUNCTION leasehold.flush() RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE flush_locks CONSTANT int := 1279806543; -- `LHLO` in ASCII
-BEGIN
-    IF NOT pg_try_advisory_xact_lock(flush_locks, hashtext('leasehold')) THEN
-        PERFORM setval('leasehold.flushes', last_value) FROM leasehold.flushes
-        WHERE last_value > leasehold.clock() - leasehold.micros('30 seconds');
-        IF FOUND THEN RETURN true; END IF;
-        PERFORM pg_advisory_xact_lock(flush_locks, hashtext('leasehold'));
-    END IF;
-    RETURN setval('leasehold.flushes', leasehold.clock()) > 0;
-EXCEPTION WHEN OTHERS THEN -- its own code would tell a client that the batch was rolled back
-    RAISE 'no disk or synchronous standby has confirmed the commit: %', SQLERRM
-        USING ERRCODE = 'transaction_resolution_unknown';
-END $$;
+-- 01_tables.sql explains the columns of `claims`. Two idioms steer the planner: `token > 0` selects
+-- the partial index `claims_by_key`, and `OFFSET 0` keeps a subquery from becoming a join.
 
--- Does a batch with the rights of the owner. Its keys are locked first, in one order, and the clock
--- is read after that. It leaves `synchronous_commit` off unless the result must survive a crash.
--- The settings keep plans on the indexes, whatever the statistics of the moment say. `batch` is:
--- - an object with an array `ops`. The operations on a key that stays locked are answered with
---   `busy`. It fails quickly at a locked row. With the field `again`, such a row makes its key busy
---   instead;
--- - only that array, for a sweep, which has no second attempt and so waits longer for a row;
--- - null for a `flush`, so that the grants of earlier versions are enough for that.
+-- `batch` is one of these:
+-- - An object with the array `ops`. `run` adds the field `again` when it retries after a lock
+--   conflict. A locked row makes the first attempt fail quickly, and the retry respond `busy`.
+-- - Only that array, for a sweep, which has no retry and so waits longer for a row.
+-- - Null, to call `flush`. That way, users need no grant beyond those of earlier versions.
 --
--- Its results can't change, so two messages tell the caller more: `pause HEALTH` while a request
--- may be refused, and `limit MICROSECONDS` after a sweep or a batch with the field `asks_limit`.
+-- The `OUT` parameters must stay the same in all versions, so newer results are sent as messages:
+-- `pause HEALTH` while requests may be refused after a failover, and `limit MICROSECONDS` after a
+-- sweep or a batch with the field `asks_limit`.
+--
+-- The planner settings keep all queries on their indexes, whatever the current statistics say.
 CREATE OR REPLACE FUNCTION leasehold.apply(batch json, OUT now bigint, OUT quarantine bigint,
     OUT failover_wait bigint, OUT answers json[], OUT messages text[])
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
 SET plan_cache_mode = force_generic_plan SET lock_timeout = '1s' AS $$
 DECLARE
-    ops jsonb := batch; size int; give_up timestamptz;
-    again boolean := ops -> 'again' IS NOT NULL;
+    ops jsonb := batch;
+    op_count int;
+    give_up timestamptz;  -- the end of the wait for keys
+    is_retry boolean := ops -> 'again' IS NOT NULL;
     asks_limit boolean := ops -> 'asks_limit' IS NOT NULL;
-    lone jsonb;      -- the only operation, if it has only the key `lone_key`
-    lone_key text;
-    keys text[];     -- otherwise the first key of each operation
-    repeated text[]; -- the keys of more than one
-    busy text[];     -- the keys that could not be locked
-    is_followed boolean; durable boolean; timeline text; closed_until bigint; floor bigint;
-    present text; op_number int; drawn bigint; operation leasehold.op; result leasehold.result;
+    lone jsonb;           -- set if the batch is a single operation on at most one key
+    lone_key text;        -- that key
+    keys text[];          -- for any other batch, the first key of each operation
+    repeated text[];      -- the keys that more than one operation uses
+    busy text[];          -- the keys that could not be locked
+    is_followed boolean;  -- whether an open claim is behind a released lease
+    durable boolean;      -- whether the commit must survive a crash
+    timeline text; closed_until bigint; floor bigint; -- the columns of `meta`
+    ticketed_client text; -- the client whose ticket was last checked
+    op_number int;
+    claim_token bigint;   -- the token of the claim that a fast path has written
+    operation leasehold.op;
+    result leasehold.result;
 BEGIN
-    -- Only a warning says that a commit has stopped waiting for a synchronous standby.
+    -- The client needs warnings: only a warning says that a commit has stopped waiting for a
+    -- synchronous standby.
     IF current_setting('client_min_messages') = 'error' THEN
         SET LOCAL client_min_messages = warning;
     END IF;
@@ -97,8 +55,10 @@ BEGIN
         durable := leasehold.flush();
         RETURN;
     END IF;
-    -- All schemas share the locks on keys, so none is held during a wait for a table.
-    IF again THEN -- the first attempt has waited
+
+    -- 1. Lock the tables, and then the keys. All schemas share the locks on keys, so none of those
+    --    may be held during a wait for a table.
+    IF is_retry THEN -- the first attempt has already waited
         LOCK ONLY leasehold.meta, ONLY leasehold.claims, ONLY leasehold.clients
         IN ROW EXCLUSIVE MODE NOWAIT;
     ELSE
@@ -109,14 +69,15 @@ BEGIN
         ops := ops -> 'ops';
         give_up := clock_timestamp() + '100ms';
     END IF;
-    size := jsonb_array_length(ops);
-    IF size = 1 AND ops #> '{0,keys,1}' IS NULL THEN -- an expression costs a fraction of a query
+    op_count := jsonb_array_length(ops);
+    IF op_count = 1 AND ops #> '{0,keys,1}' IS NULL THEN -- the same as below, without a query
         lone := ops -> 0;
         lone_key := lone #>> '{keys,0}';
         IF NOT pg_try_advisory_xact_lock(leasehold.key_locks(), hashtext(lone_key)) THEN
             IF NOT leasehold.wait_for_key(lone_key, give_up) THEN busy := ARRAY[lone_key]; END IF;
         END IF;
     ELSE
+        -- All batches lock their keys in the order of the hashes, which prevents deadlocks.
         keys := ARRAY(SELECT jsonb_array_elements(ops) #>> '{keys,0}');
         SELECT array_agg(each_key) FILTER (WHERE uses > 1),
             array_agg(each_key) FILTER (WHERE CASE
@@ -127,18 +88,21 @@ BEGIN
             FROM jsonb_array_elements_text(jsonb_path_query_array(ops, '$[*].keys[*]')) AS each_key
             GROUP BY 1 ORDER BY hashtext(each_key COLLATE "C")) AS sorted;
     END IF;
-    IF again THEN
+    IF is_retry THEN
         busy := busy || leasehold.lock_rows(ops);
     ELSIF give_up IS NOT NULL THEN
         SET LOCAL lock_timeout = '10ms';
     END IF;
+    -- Replace each operation on a busy key with one that only responds `busy`.
     IF busy IS NOT NULL THEN
         lone := NULL;
         ops := to_jsonb(ARRAY(
             SELECT CASE WHEN jsonb_exists_any(op -> 'keys', busy) THEN '{"op":"busy"}' ELSE op END
             FROM jsonb_array_elements(ops) AS op));
     END IF;
-    -- `settings` is written out in this function, which saves each query a step of its plan.
+
+    -- 2. Read the settings, check for a failover, and only then read the clock. Here and in step 3,
+    --    the query of `settings()` is written out, which is faster.
     SELECT meta.timeline, meta.closed_until, meta.floor,
         leasehold.micros(meta.failover_wait)
     INTO STRICT timeline, closed_until, floor, failover_wait
@@ -151,12 +115,13 @@ BEGIN
     now := leasehold.clock();
     quarantine := greatest(closed_until - now, 0);
 
-    -- The two usual operations take one statement each. All others are left to the loop below.
-    -- - A new id takes one key that has no open claim: `locate` and `claim` in one snapshot. Its
-    --   ttl has passed since any quarantine, so `wait_out_ttl` would not refuse it.
-    -- - An exclusive lease ends. In a batch, that is only if nobody waits behind it.
-    -- A lone one needs neither a list nor a cursor, which would cost it a twelfth more.
+    -- 3. The fast paths, of one statement each. Whatever they don't match is left to step 4. Each
+    --    is written twice, because the form for a batch would slow a single operation by a twelfth.
+    --
+    -- 3a. A single acquire, which is `locate` and `claim` in one statement.
     IF lone ->> 'op' = 'acquire' THEN
+        -- The columns are id, token, low, ends, since, ttl, hold, permits, lim, state, open, key,
+        -- holder and client. `closed` is the key's newest closed claim.
         INSERT INTO leasehold.claims
         SELECT (lone ->> 'id')::uuid, greatest(now, closed.token + 1, latest.floor + 1),
             greatest(now, closed.token + 1),
@@ -167,6 +132,8 @@ BEGIN
         LEFT JOIN (SELECT token, low, older FROM leasehold.claims
             WHERE key = lone_key AND NOT open AND token > 0 AND token > floor
             ORDER BY token DESC LIMIT 1) AS closed ON true
+        -- Only if the TTL has passed since any quarantine, the key has no open claim, and the id is
+        -- new.
         WHERE closed_until + (lone -> 'ttl')::bigint <= now AND closed.older IS NULL
             AND (SELECT token FROM leasehold.claims
                 WHERE key = lone_key AND open AND token > 0 AND token >= coalesce(closed.low, 0)
@@ -175,20 +142,25 @@ BEGIN
                 WHERE id = (lone ->> 'id')::uuid AND key = lone_key)
         RETURNING ARRAY[leasehold.granted(token, 0)] INTO answers;
     ELSIF lone ->> 'op' = 'release' THEN
+        -- 3b. A single release of a live exclusive lease without a minimum hold.
         UPDATE leasehold.claims own
         SET open = false, ends = now + leasehold.memory(), low = token, older = NULL
         WHERE id = (lone ->> 'id')::uuid AND key = lone_key
             AND open AND state = 'held' AND lim = 0 AND hold IS NULL AND ends > now
         RETURNING ARRAY['{"done": true}'::json], token, EXISTS (SELECT FROM leasehold.claims
             WHERE key = lone_key AND open AND token > 0 AND token > own.token OFFSET 0)
-        INTO answers, drawn, is_followed;
-        IF is_followed THEN -- its own claim is closed now, so no earlier one needs to be read
-            messages := (leasehold.advance(lone_key, now, quarantine, drawn - 1)).messages;
+        INTO answers, claim_token, is_followed;
+        -- Pass the key on. The floor given here makes `advance` start at the claim that was just
+        -- closed, and skip all earlier ones.
+        IF is_followed THEN
+            messages := (leasehold.advance(lone_key, now, quarantine, claim_token - 1)).messages;
         END IF;
     END IF;
-    -- The same for all of a batch. That does not change the order of any key's operations.
+
+    -- 3c. The acquires of a batch, as in 3a. Only keys that occur once qualify, so the operations
+    -- on each key stay in order.
     IF lone IS NULL AND quarantine = 0 AND ops @> '[{"op":"acquire"}]' THEN
-        FOR op_number, drawn IN
+        FOR op_number, claim_token IN
             INSERT INTO leasehold.claims
             SELECT asked.id,
                 greatest(now, closed.token + 1,
@@ -202,8 +174,8 @@ BEGIN
                 FROM jsonb_array_elements(ops) AS op
                 WHERE op ->> 'op' = 'acquire' AND op #> '{keys,1}' IS NULL
                     AND closed_until + (op -> 'ttl')::bigint <= now OFFSET 0) AS asked
-            -- A scan reads all that matches in its page of the index, whatever its limit is. For a
-            -- busy key that is hundreds of claims, so the last 30 ms are tried first.
+            -- An index scan reads all matches in its page, whatever its `LIMIT`. For a hot key that
+            -- is hundreds of claims. Tokens follow the clock, so the last 30 ms are tried first.
             LEFT JOIN LATERAL (
                 SELECT claim.*
                 FROM (VALUES (greatest(floor, now - leasehold.micros('30 ms'))), (floor))
@@ -220,9 +192,11 @@ BEGIN
                     WHERE id = asked.id AND key = each_key OFFSET 0)
             RETURNING array_position(keys, key), token
         LOOP
-            answers[op_number] := leasehold.granted(drawn, 0);
+            answers[op_number] := leasehold.granted(claim_token, 0);
         END LOOP;
     END IF;
+
+    -- 3d. The releases of a batch, as in 3b, but only if the key occurs once and has no waiter.
     IF lone IS NULL AND ops @> '[{"op":"release"}]' THEN
         FOR op_number IN
             UPDATE leasehold.claims
@@ -243,31 +217,37 @@ BEGIN
     END IF;
     durable := durable OR answers IS NOT NULL;
 
-    FOR op_number IN 1..size LOOP
+    -- 4. Run the remaining operations in order.
+    FOR op_number IN 1..op_count LOOP
         CONTINUE WHEN answers[op_number] IS NOT NULL;
         operation := jsonb_populate_record(NULL::leasehold.op, ops -> (op_number - 1));
         now := leasehold.clock();
         quarantine := greatest(closed_until - now, 0);
         result := NULL;
-        -- The ticket comes first, so that a client that was slow finds its places again.
-        IF operation.wait IS NOT NULL AND operation.client IS DISTINCT FROM present THEN
-            present := operation.client;
-            IF NOT leasehold.has_ticket(present, now + leasehold.patience() * 3 / 4) THEN
-                INSERT INTO leasehold.clients VALUES (present, now + leasehold.patience())
+
+        -- A waiter's call renews its client's ticket, unless most of that is left. This comes
+        -- first, so that the operation does not drop the waiters of a client that was slow.
+        IF operation.wait IS NOT NULL AND operation.client IS DISTINCT FROM ticketed_client THEN
+            ticketed_client := operation.client;
+            IF NOT leasehold.has_ticket(ticketed_client, now + leasehold.patience() * 3 / 4) THEN
+                INSERT INTO leasehold.clients VALUES (ticketed_client, now + leasehold.patience())
                 ON CONFLICT DO NOTHING;
             END IF;
         END IF;
+
+        -- After a failover, a request may have to wait for its own TTL.
         IF closed_until + operation.ttl > now AND operation.op IN ('acquire', 'poll', 'resume') THEN
-            result := leasehold.wait_out_ttl(operation, now, quarantine, present);
+            result := leasehold.wait_out_ttl(operation, now, quarantine, ticketed_client);
             answers[op_number] := result.answer;
             messages := messages || result.messages;
             CONTINUE WHEN result.answer IS NOT NULL;
         END IF;
+
         CASE operation.op
         WHEN 'acquire', 'poll' THEN
-            result := leasehold.acquire(operation, now, quarantine, floor, present);
+            result := leasehold.acquire(operation, now, quarantine, floor, ticketed_client);
         WHEN 'release', 'leave' THEN
-            result := leasehold.release(operation, now, quarantine, floor, present);
+            result := leasehold.release(operation, now, quarantine, floor, ticketed_client);
         WHEN 'extend' THEN result := leasehold.extend(operation, now);
         WHEN 'downgrade' THEN result := leasehold.downgrade(operation, now, quarantine);
         WHEN 'resume' THEN result := leasehold.resume(operation, now, quarantine);
@@ -297,7 +277,8 @@ BEGIN
         messages := messages || result.messages;
         durable := durable OR result.durable;
     END LOOP;
-    -- One test for both, since a batch usually needs neither.
+
+    -- 5. Add the messages `limit` and `pause`. The outer test saves time in the usual case.
     IF asks_limit OR closed_until + leasehold.max_ttl_wait() > now THEN
         messages := messages || array_remove(ARRAY[
             CASE WHEN asks_limit
@@ -306,6 +287,8 @@ BEGIN
                 THEN 'pause ' || leasehold.health(now, quarantine, true)::text END], NULL);
         messages := nullif(messages, '{}');
     END IF;
+
+    -- 6. Tell `run`, through this setting, whether the batch must be durable.
     IF durable IS NOT TRUE THEN
         SET LOCAL synchronous_commit = off;
     ELSIF current_setting('synchronous_commit') = 'off' THEN

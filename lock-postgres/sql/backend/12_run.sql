@@ -4,8 +4,8 @@
 -- Runs batches of operations. It is a procedure, so that it can choose its isolation level, and
 -- commit without waiting for its client.
 --
--- `batch` has one JSON object per line, each a batch for `apply`. It is replaced by an array of
--- their results. The steps are:
+-- `client` is the caller's name. `batch` has one JSON object per line, each a batch for `apply`,
+-- and is replaced by an array of their results. The steps are:
 --
 -- 1. Apply each batch in its own transaction, and once more after a lock conflict. The commit waits
 --    for neither a disk nor a standby, so the keys are free at once. If this takes long, the
@@ -16,27 +16,39 @@
 -- Another call may build on a batch that is not durable yet. That is safe because the WAL is in
 -- order: the wait of that call covers this batch too.
 CREATE OR REPLACE PROCEDURE leasehold.run(client text, INOUT batch text) LANGUAGE plpgsql AS $$
-DECLARE line text; done record; results text; messages text[]; durability text;
+DECLARE
+    line text;
+    reply record;
+    results text;    -- the replies so far, as JSON with commas between them
+    messages text[];
+    durability text; -- the `synchronous_commit` for step 3; null if no batch must be durable
 BEGIN
+    -- 1. Apply the batches.
     FOREACH line IN ARRAY string_to_array(batch, chr(10)) LOOP
+        -- The isolation level can only be set at the start of a transaction.
         IF current_setting('transaction_isolation') <> 'read committed' THEN
             COMMIT;
             SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
         END IF;
         BEGIN
-            done := leasehold.apply(line::json);
+            reply := leasehold.apply(line::json);
         EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
-            done := leasehold.apply((line::jsonb || '{"again": true}')::json);
+            reply := leasehold.apply((line::jsonb || '{"again": true}')::json);
         END;
-        results := concat_ws(',', results, row_to_json(done));
-        messages := messages || done.messages;
+        results := concat_ws(',', results, row_to_json(reply));
+        messages := messages || reply.messages;
+
+        -- `apply` leaves `synchronous_commit` off unless its batch must be durable.
         durability := coalesce(nullif(current_setting('synchronous_commit'), 'off'), durability);
         SET LOCAL synchronous_commit = off;
         COMMIT;
         EXIT WHEN clock_timestamp() > statement_timestamp() + '250ms';
     END LOOP;
     batch := '[' || results || ']';
-    -- The batches are committed, so a missing privilege must not fail them. Waiters also poll.
+
+    -- 2. Notify. A message begins with its client's name, which is also the channel. The caller
+    --    gets its own messages in the result. The batches are committed, so a missing privilege
+    --    must not fail the call; waiters then rely on polling.
     IF messages IS NOT NULL
         AND has_function_privilege('pg_catalog.pg_notify(text, text)', 'EXECUTE')
     THEN
@@ -47,9 +59,11 @@ BEGIN
         WHERE starts_with(message, 'leasehold_listens_') AND NOT starts_with(message, client);
         COMMIT;
     END IF;
+
+    -- 3. With null, `apply` only writes to the WAL, so that this commit waits.
     IF durability IS NOT NULL THEN
         durability := set_config('synchronous_commit', durability, true);
-        done := leasehold.apply(NULL);
+        reply := leasehold.apply(NULL);
         COMMIT;
     END IF;
 END $$;
@@ -61,15 +75,16 @@ CREATE OR REPLACE FUNCTION leasehold.status(OUT version int, OUT oldest_client i
     OUT failover_wait text, OUT sees_failovers boolean)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '1s' AS $$
-DECLARE copies int;
+DECLARE copies int; -- the number of surplus rows in `meta`
 BEGIN
+    -- A failover can't be seen if the server hides its WAL timeline, which is then stored as null.
     SELECT max(meta.version), max(meta.oldest_client), max(meta.failover_wait)::text,
         bool_or(timeline NOT LIKE '%"timeline": null%') IS TRUE, count(*) - 1
     INTO version, oldest_client, failover_wait, sees_failovers, copies FROM leasehold.meta AS meta;
     BEGIN
         IF copies > 0 THEN PERFORM leasehold.merge_settings(); END IF;
         PERFORM leasehold.note_standby();
-        SET LOCAL synchronous_commit = local;
+        SET LOCAL synchronous_commit = local; -- connecting must not wait for a standby
     EXCEPTION WHEN read_only_sql_transaction OR transaction_rollback OR undefined_function
         OR undefined_table
     THEN
