@@ -27,8 +27,8 @@ pub struct Health {
 pub struct Failover {
     /// What the server has noticed.
     pub cause: FailoverCause,
-    /// The time since the event. A request is refused until this has reached its TTL, or five
-    /// minutes.
+    /// The time since the event. A request is refused until this time has reached the request's
+    /// TTL, or five minutes if the TTL is longer.
     pub elapsed: Duration,
 }
 

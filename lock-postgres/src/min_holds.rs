@@ -1,11 +1,12 @@
 //! Tracks whether a grant with a minimum hold has reached its caller.
 //!
-//! The server keeps a minimum hold after a release or an expiry. But if the caller never received
-//! the grant, no work has run and the key must be freed. Only the client can tell the difference.
+//! A minimum hold blocks its key for a set time, even after the lease is released or has expired.
+//! But if the caller never received the grant, no work has run and the key must be freed. Only the
+//! client can tell the difference.
 //!
-//! So each acquire is tracked by an [`OpenCall`]. If that ends without a response, its grant counts
-//! as [missing](Delivery::Missing), and a release of its id is sent as `leave`, which also ends the
-//! hold.
+//! So each acquire is tracked by an [`OpenCall`]. If that call ends without a response, its grant
+//! counts as [missing](Delivery::Missing). The backend then releases its id with the operation
+//! `Leave`, which also ends the hold.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,7 +16,7 @@ use leasehold::{
     backend::AcquireRequest,
 };
 
-/// Longer than a request without a response can still be on its way.
+/// An upper bound on how long a request that got no response can still reach the server.
 const MAX_TRANSIT: Duration = Duration::from_secs(90);
 
 /// How often outdated ids are forgotten.
@@ -30,66 +31,83 @@ pub(crate) enum Delivery {
     Received,
 }
 
+/// The [`Delivery`] of each recent request that has a minimum hold.
 pub(crate) struct MinHoldTracker {
     runtime: Runtime,
-    ids: Mutex<Ids>,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
-struct Ids {
-    /// Each with the instant until which it is remembered.
-    deliveries: BTreeMap<LeaseId, (Delivery, Timestamp)>,
+struct State {
+    entries: BTreeMap<LeaseId, Entry>,
     next_pruning: Timestamp,
+}
+
+struct Entry {
+    delivery: Delivery,
+    forget_at: Timestamp,
+}
+
+impl State {
+    fn delivery(&self, id: LeaseId) -> Option<Delivery> {
+        self.entries.get(&id).map(|entry| entry.delivery)
+    }
 }
 
 impl MinHoldTracker {
     pub(crate) fn new(runtime: Runtime) -> Self {
-        Self { runtime, ids: Mutex::default() }
+        Self { runtime, state: Mutex::default() }
     }
 
-    /// `None` for an id without a minimum hold, and for one that needs no special release.
+    /// `None` if the id is not tracked, in which case an ordinary release is right for it.
     pub(crate) fn delivery(&self, id: LeaseId) -> Option<Delivery> {
-        self.ids.lock().deliveries.get(&id).map(|(delivery, _until)| *delivery)
+        self.state.lock().delivery(id)
     }
 
     /// Call this before `request` is sent. Its grant counts as missing if the returned value is
     /// dropped without a response.
     pub(crate) const fn begin_call<'a>(&'a self, request: &'a AcquireRequest) -> OpenCall<'a> {
-        OpenCall { holds: self, request, delivery: Some(Delivery::Missing) }
+        OpenCall { tracker: self, request, delivery: Some(Delivery::Missing) }
     }
 
-    /// Records that the server has ended the lease of an id whose grant was missing. From then on,
-    /// only a call in transit matters.
-    pub(crate) fn abandoned(&self, id: LeaseId) {
+    /// Records that a `Leave` has ended the lease of an id whose grant was missing. The id is still
+    /// tracked for as long as a delayed copy of its request could be granted.
+    pub(crate) fn record_leave(&self, id: LeaseId) {
         self.remember(id, Delivery::Missing, MAX_TRANSIT);
     }
 
-    fn remember(&self, id: LeaseId, delivery: Delivery, time: Duration) {
+    fn remember(&self, id: LeaseId, delivery: Delivery, retention: Duration) {
         let now = self.runtime.now();
-        let mut ids = self.ids.lock();
+        let mut state = self.state.lock();
 
-        if now >= ids.next_pruning {
-            ids.next_pruning = now + PRUNING_INTERVAL;
-            ids.deliveries.retain(|_, (_, until)| *until > now);
+        if now >= state.next_pruning {
+            state.next_pruning = now + PRUNING_INTERVAL;
+            state.entries.retain(|_, entry| entry.forget_at > now);
         }
 
-        let has_received = matches!(ids.deliveries.get(&id), Some((Delivery::Received, _)));
-        if !has_received || delivery == Delivery::Received {
-            ids.deliveries.insert(id, (delivery, now + time));
+        let was_received = state.delivery(id) == Some(Delivery::Received);
+        if was_received && delivery == Delivery::Missing {
+            return;
         }
+        state.entries.insert(id, Entry { delivery, forget_at: now + retention });
+    }
+
+    fn forget(&self, id: LeaseId) {
+        self.state.lock().entries.remove(&id);
     }
 }
 
-/// A try or a wait that is under way.
+/// An acquire that is in progress. Dropping it records the delivery of its grant.
 pub(crate) struct OpenCall<'a> {
-    holds: &'a MinHoldTracker,
+    tracker: &'a MinHoldTracker,
     request: &'a AcquireRequest,
     /// What is recorded when the call ends. `None` if this call was granted nothing.
     delivery: Option<Delivery>,
 }
 
 impl OpenCall<'_> {
-    /// Records the outcome that the caller is about to receive.
+    /// Records the outcome that the caller is about to receive. `is_grant` tells a grant from a
+    /// refusal.
     pub(crate) fn end<T>(mut self, outcome: &Result<T>, is_grant: fn(&T) -> bool) {
         self.delivery = match outcome {
             Ok(value) if is_grant(value) => Some(Delivery::Received),
@@ -101,23 +119,21 @@ impl OpenCall<'_> {
 
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
-        let Self { holds, request, delivery } = *self;
+        let Self { tracker, request, delivery } = *self;
         if request.min_hold().is_none() {
             return;
         }
 
         let id = request.id();
-        let lifetime = blocks_for(request);
+        let blocking_time = blocks_for(request);
 
         match delivery {
             Some(Delivery::Missing) => {
-                holds.remember(id, Delivery::Missing, lifetime + MAX_TRANSIT);
+                tracker.remember(id, Delivery::Missing, blocking_time + MAX_TRANSIT);
             }
-            // Nobody asks under such an id after its grant, so it takes no memory for its hold.
-            Some(Delivery::Received) if request.has_single_use_id() => {
-                holds.ids.lock().deliveries.remove(&id);
-            }
-            Some(Delivery::Received) => holds.remember(id, Delivery::Received, lifetime),
+            // No later call can use this id, so there is nothing to protect the hold from.
+            Some(Delivery::Received) if request.has_single_use_id() => tracker.forget(id),
+            Some(Delivery::Received) => tracker.remember(id, Delivery::Received, blocking_time),
             None => {}
         }
     }

@@ -1,7 +1,10 @@
-//! The pause of new locks after a failover or a restore, and the words that explain it.
+//! The pause of new locks after a failover or a restore, and the messages that explain it.
 //!
-//! All requests wait for `failover_wait`. After that, a request waits until its own TTL has passed
-//! since the loss, up to a limit.
+//! The server may have lost leases whose holders are still working, so it waits in two stages:
+//!
+//! 1. For the setting `failover_wait`, it refuses all requests. Replies call this the `quarantine`.
+//! 2. It then refuses a request until that request's TTL has passed since the failover, because a
+//!    lost lease on the key probably had the same TTL. This lasts at most [`MAX_TTL_WAIT`].
 
 use std::time::Duration;
 
@@ -27,12 +30,13 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
-    /// Reads the response to a health check.
+    /// Reads the response to a health check. `None` for any other response.
     pub(crate) fn of_health(response: &Response) -> Option<Self> {
         match *response {
             Response::Quarantine(left) => Some(Self::without_cause(left)),
             Response::Failover { quarantine, cause, elapsed, max_ttl_wait } => {
                 let elapsed = Duration::from_micros(elapsed);
+                // Schema version 4 waits for the whole of any TTL.
                 let max_ttl_wait = max_ttl_wait.map_or(Ttl::MAX.get(), Duration::from_micros);
                 Some(Self {
                     for_all: Duration::from_micros(quarantine),
@@ -44,35 +48,35 @@ impl Pause {
         }
     }
 
-    /// Reads the pause from any reply. Schema version 4 reports only `for_all`.
+    /// Reads the pause from any reply. During a pause, the server adds the response to a health
+    /// check as a notice. Schema version 4 does not, so only the first stage is known there.
     pub(crate) fn of_reply(reply: &Reply) -> Self {
-        let health = reply.notice("pause ").and_then(|health| Self::of_health(&health));
-        health.unwrap_or_else(|| Self::without_cause(reply.quarantine))
+        let noticed = reply.notice("pause ").and_then(|health| Self::of_health(&health));
+        noticed.unwrap_or_else(|| Self::without_cause(reply.quarantine))
     }
 
-    fn without_cause(micros: u64) -> Self {
-        Self { for_all: Duration::from_micros(micros), ..Self::default() }
+    fn without_cause(quarantine_micros: u64) -> Self {
+        Self { for_all: Duration::from_micros(quarantine_micros), ..Self::default() }
     }
 
-    /// For how much longer any request is refused.
+    /// The time until both stages are over.
     pub(crate) fn left(&self) -> Duration {
         self.for_all.max(self.for_longest_ttl)
     }
 
-    /// The longest TTL that is granted, if only longer ones are refused. Otherwise zero.
+    /// The longest TTL that is granted in the second stage. Zero at any other time, as
+    /// [`Health::granted_ttl`](crate::Health::granted_ttl) documents.
     pub(crate) fn granted_ttl(&self) -> Duration {
-        let refuses_only_some = self.for_all.is_zero() && !self.for_longest_ttl.is_zero();
-        self.failover.filter(|_| refuses_only_some).map_or(Duration::ZERO, |loss| loss.elapsed)
+        let is_second_stage = self.for_all.is_zero() && !self.for_longest_ttl.is_zero();
+        match self.failover {
+            Some(failover) if is_second_stage => failover.elapsed,
+            _ => Duration::ZERO,
+        }
     }
 
-    /// Why a request is refused. This assumes that one is.
+    /// Why requests are refused. Call this only if one is.
     pub(crate) fn reason(&self) -> String {
         const OWN_TTL: &str = "a request waits until its own TTL has passed since the loss";
-        let rounded_up = |left: Duration| {
-            format_duration(Duration::from_secs(
-                left.as_secs() + u64::from(left.subsec_nanos() > 0),
-            ))
-        };
 
         let loss = match self.failover {
             Some(Failover { cause, elapsed }) => {
@@ -83,17 +87,19 @@ impl Pause {
 
         let mut effects = Vec::new();
         if !self.for_all.is_zero() {
-            effects.push(format!("new locks wait {} more", rounded_up(self.for_all)));
+            effects.push(format!("new locks wait {} more", seconds_rounded_up(self.for_all)));
         }
         if self.for_longest_ttl > self.for_all {
-            let left = rounded_up(self.for_longest_ttl);
+            let left = seconds_rounded_up(self.for_longest_ttl);
             effects.push(format!("{OWN_TTL}, but at most {left} more"));
         } else if effects.is_empty() {
+            // A request was refused for its TTL, but schema version 4 does not say for how long.
             effects.push(OWN_TTL.to_owned());
         }
         format!("leases may have been lost {loss}, so {}", effects.join("; "))
     }
 
+    /// What a user or an operator can do about the pause.
     pub(crate) fn remedy(&self, schema: &LockSchema) -> String {
         let shorter_ttl = match self.granted_ttl() {
             ttl if ttl.as_secs() == 0 => String::new(),
@@ -117,7 +123,12 @@ pub(crate) fn format_duration(duration: Duration) -> String {
     leasehold_duration::format(duration).replace(' ', "")
 }
 
-/// As [`format_duration`], rounded down.
+/// Like [`format_duration`], rounded down to seconds.
 pub(crate) fn whole_seconds(duration: Duration) -> String {
     format_duration(Duration::from_secs(duration.as_secs()))
+}
+
+fn seconds_rounded_up(duration: Duration) -> String {
+    let has_fraction = duration.subsec_nanos() > 0;
+    format_duration(Duration::from_secs(duration.as_secs() + u64::from(has_fraction)))
 }

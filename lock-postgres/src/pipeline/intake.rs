@@ -1,10 +1,10 @@
-//! The worker's end of the queue, which receives submissions and keeps them until they are sent.
+//! The worker's end of the channel, which receives submissions and keeps them until they are sent.
 
 use leasehold::{Clock, Effect, Error, Timestamp, timeout_at};
 use tokio::sync::mpsc;
 
 use super::{
-    activity::IdleTracker, backlog::Backlog, linger::Linger, submission::Submission,
+    activity::Activity, backlog::Backlog, linger::Linger, submission::Submission,
     unsent::UnsentRequests,
 };
 use crate::{connect::ValidatedConfig, protocol::Response};
@@ -15,7 +15,7 @@ pub(super) struct Intake {
     pub(super) backlog: Backlog,
     pub(super) unsent: UnsentRequests,
     pub(super) linger: Linger,
-    pub(super) activity: IdleTracker,
+    pub(super) activity: Activity,
 }
 
 impl Intake {
@@ -25,69 +25,76 @@ impl Intake {
             backlog: Backlog::default(),
             unsent: UnsentRequests::default(),
             linger: Linger::default(),
-            activity: IdleTracker::new(now),
+            activity: Activity::new(now),
         }
     }
 
     /// Whether the process is idle, and nothing is left to send.
     pub(super) fn is_idle(&self, now: Timestamp) -> bool {
-        self.activity.is_idle(now) && self.backlog.next_due() == Timestamp::MAX
+        self.activity.is_idle(now) && self.backlog.is_empty()
     }
 
+    /// Puts a submission into the backlog, unless it needs no round trip.
     pub(super) fn add(&mut self, submission: Submission) {
         self.activity.record_arrival(&submission);
         if self.unsent.admit(&submission) {
             self.linger.record_arrival(submission.arrived_at);
             self.backlog.push(submission);
         } else {
-            // It releases a request that was never sent, so there is no lease.
-            submission.respond(Ok(Response::Done(false)));
+            // This is the release of a request that was never sent, so there is no lease.
+            let was_live = false;
+            submission.respond(Ok(Response::Done(was_live)));
         }
     }
 
+    /// Adds all submissions that are in the channel, without waiting.
     pub(super) fn add_arrivals(&mut self) {
         while let Ok(submission) = self.arrivals.try_recv() {
             self.add(submission);
         }
     }
 
-    /// Adds the submissions that have come, and those that are worth a short wait.
+    /// Adds the submissions in the channel, and briefly waits for more if [`Linger`] expects some.
     pub(super) async fn gather(&mut self, clock: &dyn Clock) {
         loop {
             self.add_arrivals();
 
-            let until = self.linger.waits_until().filter(|_| !self.backlog.fills_batch());
-            let Some(until) = until else { return };
-            let Some(Some(submission)) = timeout_at(clock, until, self.arrivals.recv()).await
-            else {
+            let Some(until) = self.linger.waits_until() else { return };
+            if self.backlog.fills_batch() {
                 return;
-            };
-            self.add(submission);
+            }
+
+            match timeout_at(clock, until, self.arrivals.recv()).await.flatten() {
+                Some(submission) => self.add(submission),
+                None => return,
+            }
         }
     }
 
-    /// Runs for as long as the response for the `sent` submissions is overdue. It fails their
-    /// callers, and those who wait behind them, unless they [keep waiting](Submission::overdue).
-    pub(super) async fn fail_overdue(
+    /// [Times out](Submission::time_out) the callers of the batches `in_flight`, and then every
+    /// caller that has waited in the backlog for a whole timeout.
+    ///
+    /// This never ends. The connection polls it only while a response is overdue.
+    pub(super) async fn time_out_callers(
         &mut self,
-        sent: &mut [Vec<Submission>],
+        in_flight: &mut [Vec<Submission>],
         settings: &ValidatedConfig,
         server_is_working: impl Fn() -> bool + Send,
     ) {
         let runtime = &settings.dialer.runtime;
         let timeout = settings.response_timeout.get();
-        let no_response = Error::no_answer("batch", timeout);
-        let unsent = no_response.clone().with_effect(Effect::None);
+        let in_flight_error = Error::no_answer("batch", timeout);
+        let backlog_error = in_flight_error.clone().with_effect(Effect::None);
 
         loop {
             let began = runtime.now();
-            for submission in sent.iter_mut().flatten() {
-                submission.overdue(&no_response, server_is_working());
+            for submission in in_flight.iter_mut().flatten() {
+                submission.time_out(&in_flight_error, server_is_working());
             }
 
             runtime.sleep(timeout).await;
             self.add_arrivals();
-            self.backlog.fail_overdue(began, &unsent, server_is_working());
+            self.backlog.time_out_arrived_by(began, &backlog_error, server_is_working());
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Passes the operations of all tasks to the one task that has the connection, in batches.
+//! Passes the operations of all tasks to the *worker*, the one task that has the connection.
 //!
 //! [`Pipeline::call`] encodes an operation as a [`Submission`], sends it to the [`worker`], and
-//! awaits the response. The worker has one round trip in flight at a time, and relies on these
-//! parts:
+//! awaits the response. The worker batches the submissions, and has one round trip in flight at a
+//! time. It relies on these parts:
 //!
 //! | Module | Job |
 //! |---|---|
@@ -10,14 +10,14 @@
 //! | [`linger`] | delays a batch briefly, so that more callers can join it |
 //! | [`unsent`] | skips the release of a request that was never sent |
 //! | [`activity`] | notices when the process is idle |
-//! | [`interest`] | decides when the connection listens for notifications |
+//! | [`listen_policy`] | decides when the connection listens for notifications |
 //! | [`server_state`] | follows the server's clock and pauses, and restores lost minimum holds |
 
 mod activity;
 mod backlog;
 mod intake;
-mod interest;
 mod linger;
+mod listen_policy;
 mod pause_log;
 mod recent_holds;
 mod server_state;
@@ -25,7 +25,7 @@ mod submission;
 mod unsent;
 mod worker;
 
-use std::{future::poll_fn, pin::pin, sync::Arc};
+use std::{future::poll_fn, pin::pin, sync::Arc, time::Duration};
 
 use leasehold::{
     __internal::{Mutex, report_reconnect},
@@ -45,22 +45,26 @@ use crate::{
     error::{id_reused, stopped},
     inbox::Inbox,
     min_holds::MinHoldTracker,
-    protocol::{Op, Response},
+    protocol::{Op, OpKind, Response},
     schema::LockSchema,
 };
 
-/// The callers' end of the queue to the task that has the connection.
+/// The callers' end of the channel to the worker.
 ///
-/// A release can't overtake the acquire that it gives up: that was sent before it, or is not sent
-/// any more. The task ends when this is dropped and all operations are sent.
+/// A release never overtakes the acquire that it cancels: either the acquire was sent first, or it
+/// is not sent at all. The worker ends when the pipeline is dropped and all operations are sent.
+///
+/// Waits for the worker are `unconstrained`. Otherwise a `block_on` within a task would hang once
+/// tokio's cooperative budget is used up.
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
     min_holds: MinHoldTracker,
+    /// `None` while no worker was started.
     submissions: Mutex<Option<mpsc::UnboundedSender<Submission>>>,
 }
 
 impl Pipeline {
-    /// Connects at the first operation.
+    /// Creates a pipeline that connects at its first operation, or in [`connect`](Self::connect).
     pub(crate) fn new(settings: ValidatedConfig) -> Self {
         let inbox = Inbox::new(&settings.dialer.runtime);
         let readiness = Readiness::new(settings.dialer.timeout.get());
@@ -104,13 +108,9 @@ impl Pipeline {
         unconstrained(connected).await.map_err(|_| stopped())??;
 
         let Some(listener) = &self.shared.settings.listener else { return Ok(()) };
-        let mut listening = self.inbox().listen_result.subscribe();
-        let attempt = async { listening.wait_for(Option::is_some).await.ok()?.clone() };
-        let wait = listener.timeout.get() / 5;
-        let deadline = self.runtime().now() + wait;
-        let attempt = timeout_at(self.runtime().clock(), deadline, unconstrained(attempt)).await;
-
-        match attempt.flatten().unwrap_or_else(|| Err(Error::no_answer("connect", wait))) {
+        // Locks work without notifications, so the listener gets only a part of its timeout here.
+        match self.first_listen_result(listener.timeout.get() / 5).await {
+            Ok(()) => Ok(()),
             Err(error) if error.is_retryable() => {
                 let error = &error as &dyn std::error::Error;
                 observe::warn!(
@@ -120,34 +120,51 @@ impl Pipeline {
                 );
                 Ok(())
             }
-            attempt => attempt.map_err(|error| error.with_context("listen_url")),
+            Err(error) => Err(error.with_context("listen_url")),
         }
     }
 
-    /// Waits a limited time for the first connection, or for the first after an idle period. `None`
-    /// if there has been one.
+    /// Waits for the result of the first attempt to listen at the `listen_url`.
+    async fn first_listen_result(&self, timeout: Duration) -> Result<()> {
+        let mut results = self.inbox().listen_result.subscribe();
+        let deadline = self.runtime().now() + timeout;
+        let first = unconstrained(results.wait_for(Option::is_some));
+
+        if let Some(Ok(latest)) = timeout_at(self.runtime().clock(), deadline, first).await
+            && let Some(result) = &*latest
+        {
+            return result.clone();
+        }
+        Err(Error::no_answer("connect", timeout))
+    }
+
+    /// A future that waits a limited time for the first connection, or for the first after an idle
+    /// period. `None` if that connection was already made.
     pub(crate) fn first_connection(&self) -> Option<Connecting<'_>> {
         let readiness = &self.shared.readiness;
         if readiness.was_connected() {
             return None;
         }
-
-        Some(Box::pin(readiness.wait(self.runtime(), || {
-            // The task connects for this submission, but does not send it, since its caller is
-            // gone.
-            let (caller, _) = oneshot::channel();
-            if self.push(Priority::Usual, &Op::named("health"), Some(caller)).is_err() {
-                readiness.record_attempt(false, self.runtime().now());
-            }
-        })))
+        Some(Box::pin(readiness.wait(self.runtime(), || self.start_connecting())))
     }
 
-    /// Does an operation. If the future is dropped before its turn, nothing is sent.
+    /// Makes the worker connect, by submitting an operation whose caller is already gone. The
+    /// worker connects for any submission, and only then finds that it need not send this one.
+    fn start_connecting(&self) {
+        let (caller, _) = oneshot::channel();
+        if self.enqueue(Priority::Normal, &Op::new(OpKind::Health), Some(caller)).is_err() {
+            let is_connected = false;
+            self.shared.readiness.record_attempt(is_connected, self.runtime().now());
+        }
+    }
+
+    /// Runs an operation. If the future is dropped before the operation's turn, nothing is sent.
     pub(crate) async fn call(&self, op: Op<'_>) -> Result<Response> {
-        self.call_as(if op.op == "extend" { Priority::Renewal } else { Priority::Usual }, op).await
+        let priority = if op.op == OpKind::Extend { Priority::High } else { Priority::Normal };
+        self.call_as(priority, op).await
     }
 
-    /// As [`call`](Self::call), with this priority.
+    /// Like [`call`](Self::call), with this priority.
     pub(crate) async fn call_as(&self, priority: Priority, op: Op<'_>) -> Result<Response> {
         let response = match self.submit(priority, &op).await {
             Ok(Response::StaleConnection(error)) => self.resubmit(priority, &op, error).await,
@@ -160,27 +177,25 @@ impl Pipeline {
             Err(error) => error,
         };
 
-        let error = error.with_operation(match op.op {
-            "poll" => "acquire",
-            "leave" => "release",
-            name => name,
-        });
+        let error = error.with_operation(op.op.name_in_errors());
         match op.keys[..] {
             [key] => Err(error.with_key(&LockKey::new(key)?)),
             _ => Err(error),
         }
     }
 
-    /// Does an operation whose response nobody needs.
-    pub(crate) fn send(&self, priority: Priority, op: &Op<'_>) {
-        let _unsent = self.push(priority, op, None);
+    /// Runs an operation whose response or failure nobody needs.
+    pub(crate) fn send_detached(&self, priority: Priority, op: &Op<'_>) {
+        let _may_fail = self.enqueue(priority, op, None);
     }
 
+    /// Passes an operation to the worker once, and awaits its response.
     async fn submit(&self, priority: Priority, op: &Op<'_>) -> Result<Response> {
         let (caller, response) = oneshot::channel();
-        self.push(priority, op, Some(caller))?;
+        self.enqueue(priority, op, Some(caller))?;
 
-        // Under a `block_on` within a task, tokio's budget is never refilled.
+        // While the worker reconnects after an idle period, the locker's timeouts are extended. A
+        // report of that counts for one poll only, so each pending poll repeats it.
         let mut response = pin!(unconstrained(response));
         let response = poll_fn(|context| {
             let polled = response.as_mut().poll(context);
@@ -194,28 +209,36 @@ impl Pipeline {
         response.await.map_err(|_| stopped())?
     }
 
-    /// Repeats an operation that has failed on a stale connection, where that is harmless. An idle
-    /// process is then no worse off than if it had disconnected.
-    async fn resubmit(&self, priority: Priority, op: &Op<'_>, first: Error) -> Result<Response> {
-        // A second one of these could hit the next holder, or report that there was no lease.
-        if matches!(op.op, "revoke" | "release" | "leave") || op.revokes.is_some() {
-            return Err(first);
+    /// Repeats an operation that has failed on a *stale* connection: one that was kept during an
+    /// idle period, and turned out to be dead. Keeping the connection thus causes no extra errors.
+    async fn resubmit(
+        &self,
+        priority: Priority,
+        op: &Op<'_>,
+        first_error: Error,
+    ) -> Result<Response> {
+        if !op.is_repeatable() {
+            return Err(first_error);
         }
 
-        let may_be_done = first.effect() == Effect::Unknown;
-        let is_try = op.terms.as_ref().is_some_and(|terms| terms.wait.is_none());
+        let first_may_take_effect = first_error.effect() == Effect::Unknown;
+        let first_try_may_be_granted = first_may_take_effect && op.is_try();
         match self.submit(priority, op).await {
-            // The first try may yet be granted, and only an error makes its caller release it.
-            Ok(Response::Held(held)) if may_be_done && is_try && !held.has_stale_session_ended => {
-                Err(first)
+            // Until the stale session has ended, it may still grant the first try. Only an error
+            // makes the caller release that lease.
+            Ok(Response::Held(held))
+                if first_try_may_be_granted && !held.has_stale_session_ended =>
+            {
+                Err(first_error)
             }
-            Ok(Response::StaleConnection(_)) => Err(first.with_effect(Effect::Unknown)),
-            Err(error) if may_be_done => Err(error.with_effect(Effect::Unknown)),
+            Ok(Response::StaleConnection(_)) => Err(first_error.with_effect(Effect::Unknown)),
+            Err(error) if first_may_take_effect => Err(error.with_effect(Effect::Unknown)),
             response => response,
         }
     }
 
-    fn push(
+    /// Encodes an operation and puts it into the worker's channel.
+    fn enqueue(
         &self,
         priority: Priority,
         op: &Op<'_>,
@@ -224,27 +247,27 @@ impl Pipeline {
         self.runtime().ready()?;
         let submission = Submission::new(priority, op, caller, self.runtime().now())?;
 
+        // The worker may not have started yet, or may have ended with its executor.
         let mut submissions = self.submissions.lock();
-        // The task may have ended with its executor.
         if submissions.as_ref().is_none_or(mpsc::UnboundedSender::is_closed) {
             *submissions = self.spawn_worker(None);
         }
-        submissions
-            .as_ref()
-            .and_then(|submissions| submissions.send(submission).ok())
-            .ok_or_else(stopped)
+
+        let sender = submissions.as_ref().ok_or_else(stopped)?;
+        sender.send(submission).map_err(|_| stopped())
     }
 
-    /// Starts [the task](worker::run) that has the connection. `None` if there is no executor.
+    /// Starts [the worker](worker::run), and returns its channel. `None` if there is no executor.
     fn spawn_worker(
         &self,
         connected: Option<oneshot::Sender<Result<()>>>,
     ) -> Option<mpsc::UnboundedSender<Submission>> {
-        self.runtime().can_spawn().then(|| {
-            let (sender, arrivals) = mpsc::unbounded_channel();
-            let working = worker::run(Arc::clone(&self.shared), arrivals, connected);
-            self.runtime().spawn(Box::pin(working));
-            sender
-        })
+        if !self.runtime().can_spawn() {
+            return None;
+        }
+
+        let (sender, arrivals) = mpsc::unbounded_channel();
+        self.runtime().spawn(Box::pin(worker::run(Arc::clone(&self.shared), arrivals, connected)));
+        Some(sender)
     }
 }

@@ -1,4 +1,5 @@
-//! Logs the pause of new locks after a failover, once per stage, and updates its metrics.
+//! Logs the [pause](crate::pause) of new locks after a failover, once per stage, and updates the
+//! quarantine gauge.
 
 use leasehold::observe;
 
@@ -9,8 +10,22 @@ use crate::{connect::ValidatedConfig, pause::Pause};
 enum Stage {
     #[default]
     Over,
+    /// Only requests whose TTL exceeds the time since the failover are refused.
     LongTtlsWait,
+    /// All requests are refused.
     AllWait,
+}
+
+impl Stage {
+    fn of(pause: &Pause) -> Self {
+        if !pause.for_all.is_zero() {
+            Self::AllWait
+        } else if !pause.left().is_zero() {
+            Self::LongTtlsWait
+        } else {
+            Self::Over
+        }
+    }
 }
 
 #[derive(Default)]
@@ -21,38 +36,39 @@ pub(super) struct PauseLog {
 impl PauseLog {
     /// Records what a reply has shown, and returns whether that is a new pause.
     pub(super) fn record(&mut self, pause: &Pause, settings: &ValidatedConfig) -> bool {
-        let server = &settings.dialer.display_name;
-        let left = pause.left();
-        let stage = match (pause.for_all.is_zero(), left.is_zero()) {
-            (false, _) => Stage::AllWait,
-            (true, false) => Stage::LongTtlsWait,
-            (true, true) => Stage::Over,
-        };
-        let before = std::mem::replace(&mut self.stage, stage);
+        let stage = Stage::of(pause);
+        let previous = std::mem::replace(&mut self.stage, stage);
 
-        // Alerts take the gauge for an outage, so it counts only while all requests wait.
-        match (before == Stage::AllWait, stage == Stage::AllWait) {
-            (false, true) => observe::backend::quarantine(pause.for_all),
-            (true, true) => observe::backend::quarantine_left(pause.for_all),
-            (true, false) => observe::backend::quarantine_over(),
-            (false, false) => {}
+        // Alerts treat the gauge as an outage, so it is set only while all requests wait.
+        match (previous, stage) {
+            (Stage::AllWait, Stage::AllWait) => observe::backend::quarantine_left(pause.for_all),
+            (_, Stage::AllWait) => observe::backend::quarantine(pause.for_all),
+            (Stage::AllWait, _) => observe::backend::quarantine_over(),
+            _ => {}
         }
 
-        match stage {
-            _ if stage == before => {}
-            Stage::Over => observe::info!(server, "the server grants new locks again"),
-            Stage::LongTtlsWait | Stage::AllWait => {
-                let explanation = pause.explain(&settings.schema);
-                observe::warn!(server, ?left, "{explanation}");
-            }
+        if stage != previous {
+            log_stage(stage, pause, settings);
         }
-        stage > before
+        stage > previous
     }
 
-    /// Resets the gauge, which nothing would update before the next call.
+    /// Resets the gauge when the worker goes idle or ends, since no reply would update it.
     pub(super) fn record_inactivity(&self) {
         if self.stage == Stage::AllWait {
             observe::backend::quarantine_over();
+        }
+    }
+}
+
+fn log_stage(stage: Stage, pause: &Pause, settings: &ValidatedConfig) {
+    let server = &settings.dialer.display_name;
+    match stage {
+        Stage::Over => observe::info!(server, "the server grants new locks again"),
+        Stage::LongTtlsWait | Stage::AllWait => {
+            let left = pause.left();
+            let explanation = pause.explain(&settings.schema);
+            observe::warn!(server, ?left, "{explanation}");
         }
     }
 }

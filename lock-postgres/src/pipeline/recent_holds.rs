@@ -1,73 +1,94 @@
-//! Remembers this process's minimum holds, so that it can restore those that a failover has lost. A
-//! job's mark is such a hold, and each host that sees one sets a copy of its own.
+//! Remembers this process's minimum holds, so that it can restore those that a failover has lost.
 //!
-//! [`RecentHolds::record`] follows each hold through its grant, downgrades and release, and reads
-//! its terms back from the submission's JSON. When a reply shows a new quarantine,
-//! [`RecentHolds::take_due`] returns a `restore` operation for each hold.
+//! A minimum hold blocks its key for a set time, even after its lease is released. Periodic jobs
+//! use one to mark a run as done, so a lost hold could make a job run twice.
+//!
+//! [`RecentHolds::record`] follows each hold through its grant, downgrades and release. It parses
+//! the details from the submission's JSON, so that other operations need not keep a copy of them.
+//! When a reply shows a new *quarantine*, the time after a failover in which the server grants
+//! nothing, [`RecentHolds::restores_due`] returns a `Restore` operation for each hold.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use leasehold::{LeaseId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::submission::{Priority, Submission};
-use crate::protocol::{Op, Reply, Response, micros};
+use crate::protocol::{EXCLUSIVE_LIMIT, Op, OpKind, Reply, Response, micros};
 
 #[derive(Default)]
 pub(super) struct RecentHolds {
-    /// One for each key of a request.
+    /// A request has one hold for each of its keys.
     holds: BTreeMap<LeaseId, Vec<Hold>>,
-    /// The end of the quarantine for which they were submitted, on the server's clock.
-    restored_for: Option<u64>,
+    /// The quarantine for which the restores were last submitted.
+    submitted_for: Option<QuarantineId>,
 }
 
-/// The fields of the operation `restore` that a hold keeps.
+/// Identifies a quarantine by its end on the server's clock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct QuarantineId(u64);
+
+impl QuarantineId {
+    const fn of(reply: &Reply) -> Self {
+        Self(reply.now + reply.quarantine)
+    }
+}
+
+/// The minimum hold on one key. Its serialized fields are part of a [`RestoreOp`].
 #[derive(Serialize)]
 struct Hold {
     keys: [String; 1],
     #[serde(flatten)]
-    terms: Terms,
-    /// When the server last stored it, on the server's clock.
+    terms: LeaseTerms,
+    /// When the server last stored the hold, on the server's clock.
     stored_at: u64,
     is_released: bool,
     #[serde(skip)]
-    ends: Timestamp,
-    /// The end of the last quarantine in which its `restore` got a response. It is not restored
-    /// twice in one quarantine, since that would undo a revocation.
+    ends_at: Timestamp,
+    /// The last quarantine in which the hold's restore got a response. A second restore in the same
+    /// quarantine could undo a revocation.
     #[serde(skip)]
-    settled_for: Option<u64>,
+    restored_in: Option<QuarantineId>,
 }
 
+/// The fields that a restore copies from the original request.
 #[derive(Clone, Serialize, Deserialize)]
-struct Terms {
+struct LeaseTerms {
     ttl: u64,
-    lim: Option<u32>,
+    /// The mode, encoded as described at [`EXCLUSIVE_LIMIT`].
+    #[serde(rename = "lim")]
+    limit: Option<u32>,
     permits: u32,
-    holder: String,
+    #[serde(rename = "holder")]
+    encoded_holder: String,
 }
 
-/// The fields that are read back from a request's JSON.
+/// The fields that are parsed from a submission's JSON.
 #[derive(Deserialize)]
-struct SentRequest {
+struct SentOp {
     keys: Vec<String>,
+    /// Only a request for a lease and a restore have these.
     #[serde(flatten)]
-    terms: Option<Terms>,
+    terms: Option<LeaseTerms>,
 }
 
-/// The field that is read back from a downgrade's JSON.
+/// The field that is parsed from a downgrade's JSON.
 #[derive(Deserialize)]
 struct SentDowngrade {
+    /// The permits to keep. `None` if a writer becomes a reader.
     permits: Option<u32>,
 }
 
-/// The JSON of the operation `restore`.
+/// The JSON of the operation `Restore`.
 #[derive(Serialize)]
-struct Restore<'a> {
-    op: &'static str,
+struct RestoreOp<'a> {
+    op: OpKind,
     id: String,
-    hold: u64,
+    /// What is left of the hold, in microseconds.
+    #[serde(rename = "hold")]
+    remaining: u64,
     #[serde(flatten)]
-    kept: &'a Hold,
+    hold: &'a Hold,
 }
 
 impl RecentHolds {
@@ -80,95 +101,114 @@ impl RecentHolds {
         now: Timestamp,
     ) {
         let Some(id) = submission.id else { return };
-        let is_known = self.holds.contains_key(&id);
-        if !is_known && submission.hold.is_zero() {
-            return;
-        }
-        let read = || serde_json::from_str::<SentRequest>(&submission.json).ok();
 
-        match (submission.op, response) {
-            (_, Response::Granted(granted)) if !is_known => {
-                let Some(SentRequest { keys, terms: Some(terms) }) = read() else { return };
-                let ends = (now + submission.hold).before(granted.age());
-                let hold = |key| Hold {
-                    keys: [key],
-                    terms: terms.clone(),
-                    stored_at: reply.now,
-                    is_released: false,
-                    ends,
-                    settled_for: None,
+        if self.holds.contains_key(&id) {
+            self.update(id, submission, response, reply);
+        } else if let Some(min_hold) = submission.min_hold
+            && let Response::Granted(granted) = response
+        {
+            let ends_at = (now + min_hold).before(granted.age());
+            self.insert(id, submission, reply, ends_at);
+        }
+    }
+
+    /// Remembers the holds of a request that was just granted.
+    fn insert(&mut self, id: LeaseId, request: &Submission, reply: &Reply, ends_at: Timestamp) {
+        let Ok(SentOp { keys, terms: Some(terms) }) = serde_json::from_str(&request.json) else {
+            return;
+        };
+
+        let hold_on = |key| Hold {
+            keys: [key],
+            terms: terms.clone(),
+            stored_at: reply.now,
+            is_released: false,
+            ends_at,
+            restored_in: None,
+        };
+        self.holds.insert(id, keys.into_iter().map(hold_on).collect());
+    }
+
+    /// Applies a later operation with the id of a remembered request.
+    fn update(&mut self, id: LeaseId, submission: &Submission, response: &Response, reply: &Reply) {
+        match submission.kind {
+            // No caller has received the grant, so its holds end with it.
+            OpKind::Leave => drop(self.holds.remove(&id)),
+            OpKind::Release | OpKind::Restore | OpKind::Downgrade => {
+                let Response::Done(has_succeeded) = *response else { return };
+                let Ok(SentOp { keys, .. }) = serde_json::from_str(&submission.json) else {
+                    return;
                 };
-                self.holds.insert(id, keys.into_iter().map(hold).collect());
-            }
-            ("release" | "restore" | "downgrade", &Response::Done(is_done)) => {
-                let keys = read().map(|sent| sent.keys).unwrap_or_default();
+
                 let holds = self.holds.get_mut(&id).into_iter().flatten();
                 for hold in holds.filter(|hold| keys == hold.keys) {
-                    hold.record(submission, is_done, reply);
+                    if submission.kind == OpKind::Restore {
+                        hold.restored_in = Some(QuarantineId::of(reply));
+                    }
+                    if has_succeeded {
+                        hold.record_change(submission, reply);
+                    }
                 }
             }
-            // No caller has received the grant.
-            ("leave", _) => drop(self.holds.remove(&id)),
             _ => {}
         }
     }
 
     pub(super) fn forget_ended(&mut self, now: Timestamp) {
-        self.holds.retain(|_, holds| holds.iter().any(|hold| hold.ends > now));
+        self.holds.retain(|_, holds| holds.iter().any(|hold| hold.ends_at > now));
     }
 
-    /// After a failure, the submissions that restore holds may not have arrived.
+    /// Records a failed round trip. Restores may have failed with it, so they become due again.
     pub(super) const fn record_failure(&mut self) {
-        self.restored_for = None;
+        self.submitted_for = None;
     }
 
-    /// A submission for each hold, if the reply shows a new quarantine. The server decides which of
-    /// them it has lost.
-    pub(super) fn take_due(&mut self, reply: &Reply, now: Timestamp) -> Vec<Submission> {
-        let end = reply.now + reply.quarantine;
-        if reply.quarantine == 0 || self.restored_for.replace(end) == Some(end) {
+    /// Returns a restore for each hold, once per quarantine. The server decides which of the holds
+    /// it has lost.
+    pub(super) fn restores_due(&mut self, reply: &Reply, now: Timestamp) -> Vec<Submission> {
+        let quarantine = QuarantineId::of(reply);
+        if reply.quarantine == 0 || self.submitted_for == Some(quarantine) {
             return Vec::new();
         }
-
+        self.submitted_for = Some(quarantine);
         self.forget_ended(now);
-        let all = self.holds.iter().flat_map(|(id, holds)| holds.iter().map(|hold| (*id, hold)));
-        all.filter(|(_, hold)| hold.settled_for != Some(end))
-            .filter_map(|(id, hold)| restore_submission(id, hold, hold.ends.since(now), now))
-            .collect()
+
+        let mut restores = Vec::new();
+        for (id, holds) in &self.holds {
+            let due = holds.iter().filter(|hold| hold.restored_in != Some(quarantine));
+            restores.extend(due.filter_map(|hold| hold.to_restore(*id, now)));
+        }
+        restores
     }
 }
 
 impl Hold {
-    fn record(&mut self, submission: &Submission, is_done: bool, reply: &Reply) {
-        if submission.op == "restore" {
-            self.settled_for = Some(reply.now + reply.quarantine);
-        }
-        if !is_done {
-            return;
-        }
-
+    /// Records that the server has released, restored or downgraded the hold's lease.
+    fn record_change(&mut self, submission: &Submission, reply: &Reply) {
         self.stored_at = reply.now;
-        self.is_released |= submission.op == "release";
-        if submission.op == "downgrade"
+
+        if submission.kind == OpKind::Release {
+            self.is_released = true;
+        } else if submission.kind == OpKind::Downgrade
             && let Ok(SentDowngrade { permits }) = serde_json::from_str(&submission.json)
         {
-            self.terms.lim = self.terms.lim.filter(|limit| *limit > 0);
+            // A writer becomes a reader, which has no limit and one permit.
+            if self.terms.limit == Some(EXCLUSIVE_LIMIT) {
+                self.terms.limit = None;
+            }
             self.terms.permits = permits.unwrap_or(1);
         }
     }
-}
 
-fn restore_submission(
-    id: LeaseId,
-    kept: &Hold,
-    left: Duration,
-    now: Timestamp,
-) -> Option<Submission> {
-    let op = Op { id: Some(id), ..Op::named("restore") };
-    let restore = Restore { op: op.op, id: id.expose_hex(), hold: micros(left), kept };
+    fn to_restore(&self, id: LeaseId, now: Timestamp) -> Option<Submission> {
+        // The priority is low, so that many restores can't delay the renewals.
+        let op = Op { id: Some(id), ..Op::new(OpKind::Restore) };
+        let mut submission = Submission::new(Priority::Low, &op, None, now).ok()?;
 
-    // They yield to renewals, since a process can have many.
-    let mut submission = Submission::new(Priority::Waiting, &op, None, now).ok()?;
-    submission.json = serde_json::to_string(&restore).ok()?;
-    Some(submission)
+        // An `Op` lacks the fields of a restore, so its JSON is replaced.
+        let remaining = micros(self.ends_at.since(now));
+        let restore = RestoreOp { op: OpKind::Restore, id: id.expose_hex(), remaining, hold: self };
+        submission.json = serde_json::to_string(&restore).ok()?;
+        Some(submission)
+    }
 }

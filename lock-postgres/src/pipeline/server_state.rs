@@ -1,4 +1,10 @@
-//! Follows the server's clock, pauses and minimum holds in its replies, and informs the lockers.
+//! Acts on what a reply says about the server as a whole, besides the responses in it.
+//!
+//! A reply shows the server's clock, and whether new locks are [paused](crate::pause) after a
+//! failover. A jump of the clock or a new pause can mean that leases are lost, so the lockers are
+//! told through `inbox.revocations`. After a failover, minimum holds are also restored.
+
+use std::time::Duration;
 
 use leasehold::{Timestamp, backend::ServerClock};
 
@@ -16,7 +22,7 @@ pub(super) struct ServerState<'a> {
     settings: &'a ValidatedConfig,
     inbox: &'a Inbox,
     clock: ServerClock,
-    pub(super) pause: PauseLog,
+    pub(super) pause_log: PauseLog,
     pub(super) holds: RecentHolds,
 }
 
@@ -26,30 +32,32 @@ impl<'a> ServerState<'a> {
             settings,
             inbox,
             clock: ServerClock::default(),
-            pause: PauseLog::default(),
+            pause_log: PauseLog::default(),
             holds: RecentHolds::default(),
         }
     }
 
     /// Acts on the last reply of a round trip. Holds that need restoring go into the `backlog`.
-    pub(super) fn update(&mut self, reply: &Reply, sent: Timestamp, backlog: &mut Backlog) {
+    pub(super) fn update(&mut self, reply: &Reply, sent_at: Timestamp, backlog: &mut Backlog) {
         let runtime = &self.settings.dialer.runtime;
-        self.clock.compare(sent, runtime.clock(), reply.now, &self.inbox.revocations);
+        self.clock.compare(sent_at, runtime.clock(), reply.now, &self.inbox.revocations);
 
-        for submission in self.holds.take_due(reply, runtime.now()) {
+        for submission in self.holds.restores_due(reply, runtime.now()) {
             backlog.push(submission);
         }
 
-        // Behind a pooler, or after a restore in place, no new connection shows the loss.
-        let is_new_pause = self.pause.record(&Pause::of_reply(reply), self.settings);
+        // Holders confirm their leases after a reconnect. But behind a pooler, or after a restore
+        // into the same database, leases can be lost without one.
+        let is_new_pause = self.pause_log.record(&Pause::of_reply(reply), self.settings);
         if is_new_pause {
             self.inbox.revocations.notify_may_have_missed();
         }
     }
 
-    /// Tells the lockers the confirmation limit in a reply that was asked for it.
-    pub(super) fn report_limit(&self, reply: &Reply, sent: Timestamp) {
-        self.inbox.revocations.notify_confirmations_limited(reply.confirmation_limit(), sent);
+    /// Passes the [confirmation limit](Reply::confirmation_limit) on to the lockers. Call this only
+    /// for the reply to a sweep, or to a batch that has asked for the limit.
+    pub(super) fn report_confirmation_limit(&self, reply: &Reply, sent_at: Timestamp) {
+        self.inbox.revocations.notify_confirmations_limited(reply.confirmation_limit(), sent_at);
     }
 
     /// Records the holds in the reply to a batch, delivers its messages, and returns its responses.
@@ -58,25 +66,30 @@ impl<'a> ServerState<'a> {
         for (submission, response) in batch.iter().zip(&reply.answers) {
             self.holds.record(submission, response, &reply, self.settings.dialer.runtime.now());
         }
-        reply.messages.iter().flatten().for_each(|message| self.inbox.deliver_reply(message));
+        for message in reply.messages.iter().flatten() {
+            self.inbox.deliver_reply(message);
+        }
 
-        reply.answers.into_iter().map(|answer| answer.with_quarantine(reply.quarantine)).collect()
+        let quarantine = Duration::from_micros(reply.quarantine);
+        reply.answers.into_iter().map(|response| response.with_quarantine(quarantine)).collect()
     }
 
-    /// Tells the lockers why the reply has refused requests for a quarantine, if it has.
+    /// If a pause has refused any request, explains it to the lockers and adds it to the refusals.
     fn explain_refusals(&self, reply: &mut Reply) {
-        let is_refusal =
-            |answer: &Response| matches!(answer, Response::Held(held) if held.is_quarantine());
-        if !reply.answers.iter().any(is_refusal) {
+        if !reply.answers.iter().any(is_refused_by_pause) {
             return;
         }
 
         let pause = Pause::of_reply(reply);
         self.inbox.revocations.notify_quarantine_explained(&pause.explain(&self.settings.schema));
-        for answer in &mut reply.answers {
-            if let Response::Held(held) = answer {
+        for response in &mut reply.answers {
+            if let Response::Held(held) = response {
                 held.pause = Some(Box::new(pause));
             }
         }
     }
+}
+
+const fn is_refused_by_pause(response: &Response) -> bool {
+    matches!(response, Response::Held(held) if held.is_quarantine())
 }

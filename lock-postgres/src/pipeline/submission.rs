@@ -1,13 +1,13 @@
-//! A queued operation and the channel for its response.
+//! A [`Submission`]: an encoded operation on its way to the server, with the caller that awaits it.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use leasehold::{Error, LeaseId, Result, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::{
     error::unexpected,
-    protocol::{Op, Response},
+    protocol::{Op, OpKind, Response},
 };
 
 /// The maximum number of keys per batch. Each takes a slot in the server's shared lock table.
@@ -16,34 +16,44 @@ pub(super) const MAX_BATCH_KEYS: usize = 64;
 /// The order in which operations get into a full batch, so that waiters can't delay renewals.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Priority {
-    Renewal,
-    /// All other operations, including the request of a waiter that was woken.
-    Usual,
-    /// Joining a queue, polling, leaving it, and restoring a minimum hold.
-    Waiting,
+    /// Renewals.
+    High,
+    /// Most operations, including the request of a waiter that the server has woken.
+    Normal,
+    /// Joining a key's queue, polling, leaving the queue, and restoring a minimum hold.
+    Low,
 }
 
 /// An encoded operation, with the fields that the worker needs without parsing its JSON.
 pub(super) struct Submission {
     pub(super) json: String,
-    pub(super) op: &'static str,
+    pub(super) kind: OpKind,
     pub(super) id: Option<LeaseId>,
-    pub(super) ttl: Option<u64>,
-    pub(super) wait: Duration,
-    /// The minimum hold, or zero.
-    pub(super) hold: Duration,
+    pub(super) ttl: Option<Duration>,
+    /// The time until the deadline of a request that queues.
+    pub(super) wait: Option<Duration>,
+    pub(super) min_hold: Option<Duration>,
     pub(super) arrived_at: Timestamp,
-    /// A submission that arrives later has a greater number.
-    pub(super) number: u64,
+    /// The position in the order of arrival, which the backlog assigns.
+    pub(super) sequence: u64,
     pub(super) priority: Priority,
-    /// How many keys it counts as in a batch. A listing fills a whole one.
-    pub(super) keys: usize,
-    /// Whether it is a `try_acquire`, or the first request of a waiter.
+    /// How much of [`MAX_BATCH_KEYS`] the operation takes up.
+    pub(super) weight: usize,
+    /// Whether the operation is a `try_acquire`, or the first request of a waiter.
     pub(super) is_new_request: bool,
+    /// Whether the caller keeps waiting after `response_timeout`.
     ignores_timeout: bool,
-    /// Whether its caller was already given a timeout error.
-    is_abandoned: bool,
-    caller: Option<oneshot::Sender<Result<Response>>>,
+    caller: Caller,
+}
+
+/// Who gets the response to a submission.
+enum Caller {
+    /// The operation is sent although nobody needs its response.
+    Nobody,
+    /// The channel is closed if the caller has dropped its future.
+    Waiting(oneshot::Sender<Result<Response>>),
+    /// The caller was given a timeout error.
+    TimedOut,
 }
 
 impl Submission {
@@ -54,44 +64,65 @@ impl Submission {
         now: Timestamp,
     ) -> Result<Self> {
         let terms = op.terms.as_ref();
+        let wait = terms.and_then(|terms| terms.wait);
+        let min_hold = terms.and_then(|terms| terms.min_hold).filter(|micros| *micros > 0);
+
+        // A listing reads many keys, so it counts as a whole batch.
+        let weight = if op.page.is_some() { MAX_BATCH_KEYS } else { op.keys.len().max(1) };
+
         Ok(Self {
             json: serde_json::to_string(op).map_err(|error| unexpected(&error))?,
-            op: op.op,
+            kind: op.op,
             id: op.id,
-            ttl: op.ttl,
-            wait: Duration::from_micros(terms.and_then(|terms| terms.wait).unwrap_or(0)),
-            hold: Duration::from_micros(terms.and_then(|terms| terms.hold).unwrap_or(0)),
+            ttl: op.ttl.map(Duration::from_micros),
+            wait: wait.map(Duration::from_micros),
+            min_hold: min_hold.map(Duration::from_micros),
             arrived_at: now,
-            number: 0,
+            sequence: 0,
             priority,
-            keys: op.page.as_ref().map_or(op.keys.len().max(1), |_| MAX_BATCH_KEYS),
-            is_new_request: op.op == "acquire" && !op.is_follow_up,
+            weight,
+            is_new_request: op.op == OpKind::Acquire && !op.is_follow_up,
             ignores_timeout: op.ignores_timeout,
-            is_abandoned: false,
-            caller,
+            caller: caller.map_or(Caller::Nobody, Caller::Waiting),
         })
     }
 
+    /// Whether the operation should still be sent, which it should unless its caller has given up.
     pub(super) fn is_wanted(&self) -> bool {
-        !self.is_abandoned && self.caller.as_ref().is_none_or(|caller| !caller.is_closed())
+        match &self.caller {
+            Caller::Nobody => true,
+            Caller::Waiting(caller) => !caller.is_closed(),
+            Caller::TimedOut => false,
+        }
     }
 
-    /// Whether it is the release for a dropped request or guard, for which no caller waits.
-    pub(super) fn is_cleanup(&self) -> bool {
-        matches!(self.op, "leave" | "release") && (self.ignores_timeout || self.caller.is_none())
+    /// Whether this is the release for a dropped request or guard.
+    pub(super) const fn is_cleanup(&self) -> bool {
+        // A release ignores the timeout only if the locker runs it in the background.
+        let is_in_background = self.ignores_timeout || !self.has_caller();
+        self.kind.is_release_or_leave() && is_in_background
     }
 
-    /// Fails its caller, unless that ignores the timeout or the server is still working. A health
-    /// check fails even then, since a server whose commits stall is not ready.
-    pub(super) fn overdue(&mut self, error: &Error, server_is_working: bool) {
-        let keeps_waiting = self.ignores_timeout || server_is_working && self.op != "health";
-        if let Some(caller) = self.caller.take_if(|_| !keeps_waiting) {
-            self.is_abandoned = true;
+    const fn has_caller(&self) -> bool {
+        matches!(self.caller, Caller::Waiting(_))
+    }
+
+    /// Gives the caller a timeout `error`, unless it ignores timeouts or the server is known to be
+    /// working. A health check fails even then, since a server whose commits stall is not ready.
+    pub(super) fn time_out(&mut self, error: &Error, server_is_working: bool) {
+        let waits_for_slow_server = server_is_working && self.kind != OpKind::Health;
+        if self.ignores_timeout || waits_for_slow_server || !self.has_caller() {
+            return;
+        }
+
+        if let Caller::Waiting(caller) = mem::replace(&mut self.caller, Caller::TimedOut) {
             let _caller_may_be_gone = caller.send(Err(error.clone()));
         }
     }
 
     pub(super) fn respond(self, response: Result<Response>) {
-        let _caller_may_be_gone = self.caller.map(|caller| caller.send(response));
+        if let Caller::Waiting(caller) = self.caller {
+            let _caller_may_be_gone = caller.send(response);
+        }
     }
 }

@@ -31,35 +31,42 @@ pub(super) struct UnsentRequests {
 
 #[derive(Default)]
 struct Request {
-    /// How often an operation with its id was sent.
+    /// How many operations with the request's id the server may have processed.
     send_count: u32,
-    expiry: Timestamp,
+    forget_at: Timestamp,
 }
 
 impl UnsentRequests {
     /// Records a submission that has arrived, and returns whether it must be sent.
     pub(super) fn admit(&mut self, submission: &Submission) -> bool {
-        if submission.arrived_at >= self.next_pruning {
-            self.next_pruning = submission.arrived_at + PRUNING_INTERVAL;
-            self.requests.retain(|_, request| request.expiry > submission.arrived_at);
+        let now = submission.arrived_at;
+        self.prune_if_due(now);
+        let Some(id) = submission.id else { return true };
+
+        if submission.is_new_request {
+            let wait = submission.wait.unwrap_or_default().min(MAX_TRACKED_WAIT);
+            self.requests.entry(id).or_default().forget_at = now + wait + RETENTION_AFTER_WAIT;
+            return true;
         }
 
-        let Some(id) = submission.id else { return true };
-        if submission.is_new_request {
-            let expiry = submission.arrived_at
-                + submission.wait.min(MAX_TRACKED_WAIT)
-                + RETENTION_AFTER_WAIT;
-            self.requests.entry(id).or_default().expiry = expiry;
-        } else if let Some(request) = self.requests.get_mut(&id)
+        if submission.is_cleanup()
+            && let Some(request) = self.requests.get_mut(&id)
             && request.send_count == 0
-            && submission.is_cleanup()
         {
-            request.expiry = submission.arrived_at + PRUNING_INTERVAL;
+            request.forget_at = now + PRUNING_INTERVAL;
             return false;
-        } else {
-            self.requests.remove(&id);
         }
+
+        // The id reaches the server now, so no later release of it may be skipped.
+        self.requests.remove(&id);
         true
+    }
+
+    fn prune_if_due(&mut self, now: Timestamp) {
+        if now >= self.next_pruning {
+            self.next_pruning = now + PRUNING_INTERVAL;
+            self.requests.retain(|_, request| request.forget_at > now);
+        }
     }
 
     /// Records a submission just before it is sent.
@@ -76,7 +83,8 @@ impl UnsentRequests {
         }
     }
 
-    /// Forgets a request that was refused at its only attempt, for which no release may follow.
+    /// Forgets a request that was refused at its only attempt. No release follows a refused try, so
+    /// its entry would otherwise stay until it is pruned.
     pub(super) fn record_response(&mut self, submission: &Submission, response: &Response) {
         if let (Some(id), Response::Held(_)) = (submission.id, response)
             && self.request_of(submission).is_some_and(|request| request.send_count == 1)

@@ -2,7 +2,8 @@
 //!
 //! All SQL is written for the schema `leasehold`. Another schema may be an application's own, with
 //! tables such as `claims` or `clients`, so each installed name gets a prefix there. Only the
-//! functions that users call keep their names. In the schema `app`, for example:
+//! functions that users call keep their names. A *part* is anything that the script installs, such
+//! as a table, an index, a type or a routine. In the schema `app`, for example:
 //!
 //! | Written | Rewritten |
 //! |---|---|
@@ -23,7 +24,7 @@ const MAX_LEN: usize = 63;
 /// The names that are the same in every schema.
 const CALLED_BY_USERS: [&str; 2] = ["fence", "forget_fences"];
 
-/// In the SQL, the name of a part of the schema stands behind one of these, and nowhere else.
+/// In the SQL, a word is the name of a part exactly if it follows one of these.
 const BEFORE_A_PART: [&str; 7] = [
     "leasehold.",
     "CREATE INDEX ",
@@ -40,8 +41,16 @@ pub(crate) struct LockSchema(Arc<str>);
 
 impl LockSchema {
     pub(crate) fn new(name: &str) -> Result<Self> {
-        let bound = if !(1..=MAX_LEN).contains(&name.len()) {
-            "1 to 63 bytes"
+        const SETTING: &str = "lock_schema";
+        const VALID_LENGTH: &str = "1 to 63 bytes";
+
+        // A long text may be a misplaced URL with a password, so this error does not show it.
+        if name.len() > MAX_LEN {
+            return Err(Error::unreadable(SETTING, name, VALID_LENGTH));
+        }
+
+        let requirement = if name.is_empty() {
+            VALID_LENGTH
         } else if name.contains(char::is_control) {
             "a name without control characters"
         } else if name.starts_with("pg_") {
@@ -49,12 +58,7 @@ impl LockSchema {
         } else {
             return Ok(Self(name.into()));
         };
-
-        // A long text may be a url in the wrong place.
-        Err(match name.len() > MAX_LEN {
-            true => Error::unreadable("lock_schema", name, bound),
-            false => Error::invalid("lock_schema", name.escape_debug(), bound),
-        })
+        Err(Error::invalid(SETTING, name.escape_debug(), requirement))
     }
 
     pub(crate) fn is_default(&self) -> bool {
@@ -63,10 +67,8 @@ impl LockSchema {
 
     /// What a table, a routine or another part is called in this schema.
     pub(crate) fn part(&self, name: &str) -> String {
-        match self.is_default() || CALLED_BY_USERS.contains(&name) {
-            true => name.to_owned(),
-            false => format!("{DEFAULT}_{name}"),
-        }
+        let keeps_name = self.is_default() || CALLED_BY_USERS.contains(&name);
+        if keeps_name { name.to_owned() } else { format!("{DEFAULT}_{name}") }
     }
 
     /// The name of a part, qualified with this schema.
@@ -84,34 +86,35 @@ impl LockSchema {
         format!("LEASEHOLD_POSTGRES_LOCK_SCHEMA='{name}' leasehold schema")
     }
 
-    /// The key itself in the default schema, and otherwise `"<schema>".<key>`.
+    /// The name under which writes for this key are fenced: the key itself in the default schema,
+    /// and otherwise `"<schema>".<key>`.
     pub(crate) fn fence_name(&self, key: &LockKey) -> String {
         if self.is_default() { key.to_string() } else { format!("{self}.{key}") }
     }
 
-    /// Rewrites SQL for this schema. Within a string, `leasehold` may only stand at the beginning,
-    /// and not in the format of `RAISE` or `format`.
+    /// Rewrites SQL for this schema, word by word.
+    ///
+    /// In a string literal of `sql`, `leasehold` may only be the first word. It must not be in the
+    /// format string of `RAISE` or `format`, since this schema's name may contain a `%`.
     pub(crate) fn rewrite(&self, sql: &str) -> String {
         if self.is_default() {
             return sql.to_owned();
         }
 
         let mut rewritten = String::new();
-        let mut at = 0;
-        let ends_word = |character: char| !character.is_ascii_alphanumeric() && character != '_';
+        let mut offset = 0;
 
-        for piece in sql.split_inclusive(ends_word) {
-            let word = piece.trim_end_matches(ends_word);
-            let before = &sql[..at];
-            let after = &sql[at + word.len()..];
+        // Each piece is a word, which may be empty, and the one character that ends it.
+        for piece in sql.split_inclusive(is_separator) {
+            let word = piece.trim_end_matches(is_separator);
+            let separator = &piece[word.len()..];
+            let before = &sql[..offset];
+            let after = &sql[offset + word.len()..];
 
             if word == DEFAULT && before.ends_with('\'') {
-                // In a string, the name is plain text if it stands alone. Otherwise the server
-                // parses it as an identifier, which needs quotes.
-                let is_bare = after.starts_with('\'') && !after.starts_with("'::regnamespace");
-                let name = if is_bare { self.0.to_string() } else { self.to_string() };
+                // The opening quote is written again, since it may need the prefix `E`.
                 rewritten.pop();
-                rewritten.push_str(&open_literal(&name));
+                rewritten.push_str(&unclosed_literal(&self.name_in_literal(after)));
             } else if word == DEFAULT {
                 rewritten.push_str(&self.identifier());
             } else if BEFORE_A_PART.iter().any(|prefix| before.ends_with(prefix)) {
@@ -120,34 +123,50 @@ impl LockSchema {
                 rewritten.push_str(word);
             }
 
-            rewritten.push_str(&piece[word.len()..]);
-            at += piece.len();
+            rewritten.push_str(separator);
+            offset += piece.len();
         }
         rewritten
     }
 
-    /// The quoted name without a `$`, which could end the body of a function.
+    /// The name at the start of a string literal, where the SQL goes on with `after`.
+    ///
+    /// In `'leasehold'`, the name is plain text. In `'leasehold.claims'` and
+    /// `'leasehold'::regnamespace`, the server parses it as an identifier, which needs quotes.
+    fn name_in_literal(&self, after: &str) -> String {
+        let is_plain_text = after.starts_with('\'') && !after.starts_with("'::regnamespace");
+        if is_plain_text { self.0.to_string() } else { self.to_string() }
+    }
+
+    /// The name as a quoted identifier. A `$` is written as a Unicode escape, since it could
+    /// otherwise end the dollar-quoted body of a function.
     fn identifier(&self) -> String {
         let quoted = self.to_string();
-        match quoted.contains('$') {
-            true => format!("U&{}", quoted.replace('\\', r"\\").replace('$', r"\0024")),
-            false => quoted,
+        if !quoted.contains('$') {
+            return quoted;
         }
+        format!("U&{}", quoted.replace('\\', r"\\").replace('$', r"\0024"))
     }
 }
 
-/// The beginning of a string with this text. It has no `$` either, and means the same under any
+const fn is_separator(character: char) -> bool {
+    !character.is_ascii_alphanumeric() && character != '_'
+}
+
+/// A string literal with this text, without its closing quote. As in an identifier, a `$` is
+/// escaped. With backslashes, the form `E'…'` means the same under any
 /// `standard_conforming_strings`.
-fn open_literal(text: &str) -> String {
+fn unclosed_literal(text: &str) -> String {
     let escaped = text.replace('\\', r"\\").replace('$', r"\x24").replace('\'', "''");
-    format!("{}'{escaped}", if escaped.contains('\\') { "E" } else { "" })
+    let prefix = if escaped.contains('\\') { "E" } else { "" };
+    format!("{prefix}'{escaped}")
 }
 
 impl fmt::Display for LockSchema {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.is_default() {
-            true => f.write_str(DEFAULT),
-            false => write!(f, "\"{}\"", self.0.replace('"', "\"\"")),
+        if self.is_default() {
+            return f.write_str(DEFAULT);
         }
+        write!(f, "\"{}\"", self.0.replace('"', "\"\""))
     }
 }
