@@ -1,5 +1,8 @@
-//! The address of a database, as options with the names that libpq has. It is written as a
-//! [url](super::url) or as [pairs](super::pairs). No error shows it, since it may have a password.
+//! [`Address`]: a connection string, parsed into options with the names that they have in libpq.
+//!
+//! The string is either a [URL](super::url) or [key/value pairs](super::pairs). The validation then
+//! removes the options step by step, as it turns them into settings. No error shows the string,
+//! since it may contain a password.
 
 use std::collections::BTreeMap;
 
@@ -16,24 +19,29 @@ pub(super) const SQLX_NAMES: [(&str, &str); 5] = [
     ("ssl-key", "sslkey"),
 ];
 
-/// An address that was split into its options.
 pub(super) struct Address<'a> {
     /// The setting that it came from, for errors: `url` or `listen_url`.
     pub(super) field: &'static str,
+    /// The whole connection string. Errors give only its length.
     text: &'a str,
     /// All options by name, including `host`, `port`, `user` and `dbname`, but not the password.
     pub(super) options: BTreeMap<String, String>,
     pub(super) password: Option<Vec<u8>>,
-    /// The option that follows an unquoted password. Errors hide it, since it may be the rest of
-    /// that password.
-    pub(super) after_password: Option<&'a str>,
+    /// The name of the option that follows an unquoted password. Errors hide it, since it may be
+    /// the rest of that password.
+    pub(super) option_after_password: Option<&'a str>,
 }
 
 impl<'a> Address<'a> {
     pub(super) fn parse(field: &'static str, text: &'a str) -> Result<Self> {
         let text = setting::trim(text);
-        let mut address =
-            Self { field, text, options: BTreeMap::new(), password: None, after_password: None };
+        let mut address = Self {
+            field,
+            text,
+            options: BTreeMap::new(),
+            password: None,
+            option_after_password: None,
+        };
 
         match url::without_scheme(text) {
             Some(rest) => url::read(rest, &mut address)?,
@@ -47,16 +55,16 @@ impl<'a> Address<'a> {
         }
 
         address.rename_sqlx_options()?;
-        // As in libpq, what is empty is not set.
+        // As in libpq, an empty option counts as unset. An empty `sslmode` stays, to be rejected.
         address.options.retain(|name, value| !value.is_empty() || name == "sslmode");
         Ok(address)
     }
 
     fn rename_sqlx_options(&mut self) -> Result<()> {
-        for (other, name) in SQLX_NAMES {
-            let Some(value) = self.take(other) else { continue };
-            if self.get(name).is_some_and(|first| first != value) {
-                let bound = format!("an address in which `{other}` and `{name}` say the same");
+        for (sqlx_name, name) in SQLX_NAMES {
+            let Some(value) = self.take(sqlx_name) else { continue };
+            if self.get(name).is_some_and(|existing| existing != value) {
+                let bound = format!("an address in which `{sqlx_name}` and `{name}` say the same");
                 return Err(self.invalid(&bound));
             }
             self.options.insert(name.to_owned(), value);
@@ -70,22 +78,26 @@ impl<'a> Address<'a> {
             self.password = Some(value).filter(|value| !value.is_empty());
             return Ok(());
         }
-        let value = self.text_of(name, value)?;
+        let value = self.checked_text(name, value)?;
         self.options.insert(name.to_owned(), value);
         Ok(())
     }
 
-    /// Adds to the value of an option, behind `separator` if it has one.
+    /// Appends `separator` and `value` to an option, or sets the option if it has no value yet.
     pub(super) fn append(&mut self, name: &str, separator: &str, value: Vec<u8>) -> Result<()> {
-        let value = self.text_of(name, value)?;
-        let list = self.options.entry(name.to_owned());
-        list.and_modify(|list| list.extend([separator, &value])).or_insert(value);
+        let value = self.checked_text(name, value)?;
+        if let Some(list) = self.options.get_mut(name) {
+            list.push_str(separator);
+            list.push_str(&value);
+        } else {
+            self.options.insert(name.to_owned(), value);
+        }
         Ok(())
     }
 
-    /// Converts a value to text. It rejects one that contains `password=`, as after a wrong
-    /// separator, because errors and the server's log show values.
-    fn text_of(&self, name: &str, value: Vec<u8>) -> Result<String> {
+    /// Converts a value to text. A value that contains `password=` has probably swallowed that
+    /// option after a wrong separator. It is rejected, because errors and logs show values.
+    fn checked_text(&self, name: &str, value: Vec<u8>) -> Result<String> {
         let value = String::from_utf8(value).map_err(|_| self.invalid("a url in UTF-8"))?;
         if name != "options" && value.to_ascii_lowercase().contains("password=") {
             return Err(self.invalid(
@@ -101,15 +113,24 @@ impl<'a> Address<'a> {
         self.options.get(option).map(String::as_str)
     }
 
+    pub(super) fn has(&self, option: &str) -> bool {
+        self.options.contains_key(option)
+    }
+
     pub(super) fn take(&mut self, option: &str) -> Option<String> {
         self.options.remove(option)
     }
 
     pub(super) fn has_host(&self) -> bool {
-        self.get("host").or(self.get("hostaddr")).is_some()
+        self.has("host") || self.has("hostaddr")
     }
 
+    /// The error for this address. `bound` completes the sentence "invalid url: must be …".
     pub(super) fn invalid(&self, bound: &str) -> Error {
         Error::unreadable(self.field, self.text, bound)
+    }
+
+    pub(super) fn invalid_value(&self, option: &str) -> Error {
+        self.invalid(&format!("an address for PostgreSQL (invalid value for option `{option}`)"))
     }
 }

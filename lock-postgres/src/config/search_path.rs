@@ -7,11 +7,17 @@ const OPTIONS: [&str; 3] = ["schema", "currentSchema", "search_path"];
 
 impl Address<'_> {
     /// The option that selects a schema outside the default path, if there is one. As in libpq,
-    /// `default_options` apply to an address without `options`.
-    pub(super) fn schema_option(&self, default_options: Option<&str>) -> Option<&'static str> {
-        let named = OPTIONS.into_iter().find(|name| self.get(name).is_some_and(is_custom));
-        let in_options = self.get("options").or(default_options).and_then(last_search_path);
-        named.or_else(|| in_options.is_some_and(|path| is_custom(&path)).then_some("search_path"))
+    /// the variable `PGOPTIONS` applies to an address without `options`.
+    pub(super) fn schema_option(&self, pgoptions: Option<&str>) -> Option<&'static str> {
+        for option in OPTIONS {
+            if self.get(option).is_some_and(is_custom) {
+                return Some(option);
+            }
+        }
+
+        let server_options = self.get("options").or(pgoptions)?;
+        let path = last_search_path(server_options)?;
+        is_custom(&path).then_some("search_path")
     }
 }
 

@@ -1,8 +1,8 @@
-//! Asks the server, on another connection, to cancel a statement.
+//! Asks the server, on a second connection, to cancel a statement. `Link::abandon` uses this.
 //!
-//! Only the server may close that connection, as with libpq. If the client does, PgBouncer drops
-//! the request, and its version 1.18 then crashes or disconnects whichever client came next. The
-//! driver would close it at once.
+//! The driver closes that second connection as soon as it has sent the request. PgBouncer then
+//! drops the request, and its version 1.18 crashes or disconnects whichever client came next. So
+//! the driver gets a stream that waits for the server to close it ([`KeptOpen`]), as libpq does.
 
 use std::{
     io,
@@ -24,52 +24,56 @@ use tokio_postgres::{
 
 use super::tls::Connector;
 
-/// The other end of a connection.
-pub(super) enum Peer {
-    Tcp(String, SocketAddr, Connector),
+/// Where the cancel requests for a connection go: to the address that it was made to.
+pub(super) enum CancelTarget {
+    Tcp {
+        host: String,
+        address: SocketAddr,
+        tls: Connector,
+    },
     #[cfg(unix)]
-    Socket(std::path::PathBuf),
+    UnixSocket(std::path::PathBuf),
 }
 
-impl Peer {
-    /// `None` unless the settings name one address or socket, as those of the dialer do.
+impl CancelTarget {
+    /// `None` unless `config` names exactly one IP address or Unix socket, as the dialer's do.
     pub(super) fn of(config: &Config, tls: Connector) -> Option<Self> {
         match (config.get_hosts(), config.get_hostaddrs(), config.get_ports()) {
-            ([Host::Tcp(name)], [address], [port]) => {
-                Some(Self::Tcp(name.clone(), (*address, *port).into(), tls))
+            ([Host::Tcp(host)], [ip], [port]) => {
+                Some(Self::Tcp { host: host.clone(), address: SocketAddr::new(*ip, *port), tls })
             }
             #[cfg(unix)]
             ([Host::Unix(folder)], [], [port]) => {
-                Some(Self::Socket(folder.join(format!(".s.PGSQL.{port}"))))
+                Some(Self::UnixSocket(folder.join(format!(".s.PGSQL.{port}"))))
             }
             _ => None,
         }
     }
 
-    /// Sends the request, and waits until the server has closed its connection.
-    pub(super) async fn cancel(&mut self, statement: &CancelToken) -> io::Result<()> {
+    /// Sends a cancel request, and waits until the server has closed the request's connection.
+    pub(super) async fn cancel(&mut self, token: &CancelToken) -> io::Result<()> {
         let sent = match self {
-            Self::Tcp(name, address, tls) => {
-                let tls = MakeTlsConnect::<KeptOpen<TcpStream>>::make_tls_connect(tls, name);
-                let tls = KeptOpen(tls.map_err(io::Error::other)?);
-                statement.cancel_query_raw(KeptOpen(TcpStream::connect(*address).await?), tls).await
+            Self::Tcp { host, address, tls } => {
+                let tls = MakeTlsConnect::<KeptOpen<TcpStream>>::make_tls_connect(tls, host);
+                let tls = KeptOpenConnector(tls.map_err(io::Error::other)?);
+                let stream = TcpStream::connect(*address).await?;
+                token.cancel_query_raw(KeptOpen(stream), tls).await
             }
             #[cfg(unix)]
-            Self::Socket(path) => {
+            Self::UnixSocket(path) => {
                 let stream = tokio::net::UnixStream::connect(path).await?;
-                statement.cancel_query_raw(KeptOpen(stream), tokio_postgres::NoTls).await
+                token.cancel_query_raw(KeptOpen(stream), tokio_postgres::NoTls).await
             }
         };
         sent.map_err(io::Error::other)
     }
 }
 
-/// A stream whose shutdown sends nothing, and waits for the server to close it. Wrapped around a
-/// TLS connector, it wraps the resulting stream, since TLS's `close_notify` would also close the
-/// connection.
-struct KeptOpen<T>(T);
+/// A TLS connector that wraps its encrypted stream in [`KeptOpen`] too. Shutting that stream down
+/// would send TLS's `close_notify`, which also closes the connection.
+struct KeptOpenConnector<T>(T);
 
-impl<S, T: TlsConnect<S>> TlsConnect<S> for KeptOpen<T> {
+impl<S, T: TlsConnect<S>> TlsConnect<S> for KeptOpenConnector<T> {
     type Stream = KeptOpen<T::Stream>;
     type Error = T::Error;
     type Future = MapOk<T::Future, fn(T::Stream) -> Self::Stream>;
@@ -78,6 +82,9 @@ impl<S, T: TlsConnect<S>> TlsConnect<S> for KeptOpen<T> {
         self.0.connect(stream).map_ok(KeptOpen)
     }
 }
+
+/// A stream whose shutdown sends nothing, and instead waits for the server to close the stream.
+struct KeptOpen<S>(S);
 
 impl<S: TlsStream + Unpin> TlsStream for KeptOpen<S> {
     fn channel_binding(&self) -> ChannelBinding {
@@ -108,6 +115,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for KeptOpen<S> {
         Pin::new(&mut self.0).poll_flush(context)
     }
 
+    /// Reads and discards bytes until the end of the stream.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             let mut bytes = [0; 256];

@@ -1,4 +1,7 @@
-//! `LISTEN` and `UNLISTEN` on the main connection. Each shares the round trip of another statement.
+//! `LISTEN` and `UNLISTEN` on the main connection, without a round trip of their own.
+//!
+//! The worker says whether it wants notifications ([`Channel::listen_if`]). The link then sends the
+//! change together with its next statement ([`Channel::send_change_before`]).
 
 use futures::future::join;
 use tokio_postgres::Client;
@@ -6,15 +9,16 @@ use tokio_postgres::Client;
 /// Whether the main connection receives notifications.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Listening {
-    /// It can't listen: a pooler may share the session, a `listen_url` has a connection of its own,
-    /// or the user may not call `pg_notify`.
+    /// The connection can't listen: a pooler may share its session, a `listen_url` has a connection
+    /// of its own, the user may not call `pg_notify`, or a `LISTEN` or `UNLISTEN` has failed.
     #[default]
     Never,
-    /// It may listen, but has no need to.
+    /// The connection can listen, but nothing needs notifications now.
     Off,
     On,
 }
 
+/// A connection's subscription to this process's notification channel.
 #[derive(Default)]
 pub(crate) struct Channel {
     /// The state from the next statement on.
@@ -26,16 +30,22 @@ pub(crate) struct Channel {
 impl Channel {
     /// Starts or stops listening on the channel `name`, from the next statement on.
     pub(crate) fn listen_if(&mut self, is_wanted: bool, name: &str) {
-        (self.listening, self.pending_sql) = match (self.listening, is_wanted) {
-            (Listening::Off, true) => (Listening::On, Some(format!("LISTEN {name}"))),
-            (Listening::On, false) => (Listening::Off, Some(format!("UNLISTEN {name}"))),
-            _ => return,
-        };
+        match self.listening {
+            Listening::Off if is_wanted => {
+                self.listening = Listening::On;
+                self.pending_sql = Some(format!("LISTEN {name}"));
+            }
+            Listening::On if !is_wanted => {
+                self.listening = Listening::Off;
+                self.pending_sql = Some(format!("UNLISTEN {name}"));
+            }
+            _ => {}
+        }
     }
 
-    /// Sends a pending change just before `statement`, in a transaction of its own. So no
-    /// notification is lost between the two, and neither can fail the other.
-    pub(super) async fn precede<T: Send>(
+    /// Runs `statement`, and sends a pending change just before it, in a transaction of its own.
+    /// So no notification is lost between the two, and neither can fail the other.
+    pub(super) async fn send_change_before<T: Send>(
         &mut self,
         client: &Client,
         statement: impl Future<Output = T> + Send,
@@ -47,6 +57,9 @@ impl Channel {
                 self.listening = Listening::Never;
             }
         };
-        join(change, statement).await.1
+
+        // The driver sends statements in the order in which they are first polled.
+        let ((), response) = join(change, statement).await;
+        response
     }
 }

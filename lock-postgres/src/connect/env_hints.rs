@@ -1,78 +1,98 @@
 //! Adds hints to errors that a libpq environment variable may have caused.
 //!
 //! These variables are often set for another program or database, so they are easy to overlook.
+//! `config` records which ones it has used. Errors of the validation and of the dialer then pass
+//! through [`EnvHints::explain`].
 
 use leasehold::{Error, ErrorKind};
 
 use crate::error::{NO_PASSWORD, is_wrong_password};
 
-/// The connection options that came from environment variables.
+/// The SQLSTATE of a database that does not exist.
+const INVALID_CATALOG_NAME: &str = "3D000";
+
+/// What the environment has contributed to a connection's options.
 #[derive(Clone, Default)]
 pub(crate) struct EnvHints {
-    /// Each variable, with the option that it has set.
-    pub(crate) variables: Vec<(&'static str, &'static str)>,
+    pub(crate) options: Vec<EnvOption>,
     /// Why the password file was not read, if there is one.
     pub(crate) unread_passfile: Option<String>,
 }
 
-impl EnvHints {
-    /// Adds to an error of the settings, or of an attempt to connect, which variables may have
-    /// caused it and how the url overrides them.
-    pub(crate) fn explain(&self, error: Error) -> Error {
-        let text = error.to_string();
-        let error = match self.unread_passfile.as_ref().filter(|_| text.contains(NO_PASSWORD)) {
-            Some(why) => error.with_context(why),
-            None => error,
-        };
+/// A connection option that came from the environment.
+#[derive(Clone, Copy)]
+pub(crate) struct EnvOption {
+    /// The variable, such as `PGHOST`, or one of libpq's default files, such as `.pgpass`.
+    pub(crate) source: &'static str,
+    /// The option's name in a URL, such as `host`.
+    pub(crate) name: &'static str,
+}
 
-        let causes =
-            self.variables.iter().filter(|(_, option)| may_have_caused(option, &error, &text));
-        let (mut names, options): (Vec<_>, Vec<_>) = causes.copied().unzip();
-        names.dedup();
-        if names.is_empty() {
+impl EnvHints {
+    /// Adds to an error which variables may have caused it, and how the URL can override them.
+    pub(crate) fn explain(&self, mut error: Error) -> Error {
+        let message = error.to_string();
+        if let Some(why) = &self.unread_passfile
+            && message.contains(NO_PASSWORD)
+        {
+            error = error.with_context(why);
+        }
+
+        let mut suspects = self.options.clone();
+        suspects.retain(|option| may_have_caused(option.name, &error, &message));
+        if suspects.is_empty() {
             return error;
         }
 
-        let overrides: Vec<_> = options.iter().map(|option| override_of(option)).collect();
-        let may_lack_tls = text.contains("does not support TLS")
+        // One variable can set two options.
+        let mut sources: Vec<_> = suspects.iter().map(|option| option.source).collect();
+        sources.dedup();
+        let overrides: Vec<_> = suspects.iter().map(|option| override_of(option.name)).collect();
+
+        let suspects_tls = suspects.iter().any(|option| option.name.starts_with("ssl"));
+        let may_lack_tls = message.contains("does not support TLS")
             || matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Unsupported);
-        let without_tls =
-            match may_lack_tls && options.iter().any(|option| option.starts_with("ssl")) {
-                true => ", or `sslmode=disable` if this server has no TLS",
-                false => "",
-            };
+        let tls_hint = if suspects_tls && may_lack_tls {
+            ", or `sslmode=disable` if this server has no TLS"
+        } else {
+            ""
+        };
 
         error.with_context(format_args!(
-            "with {} from the environment (to override that, give the url {}{without_tls})",
-            names.join(", "),
+            "with {} from the environment (to override that, give the url {}{tls_hint})",
+            sources.join(", "),
             overrides.join(" and "),
         ))
     }
 }
 
-/// Whether the value of an option can have caused an error, whose text is given too.
-fn may_have_caused(option: &str, error: &Error, text: &str) -> bool {
-    let has = |patterns: &[&str]| patterns.iter().any(|pattern| text.contains(pattern));
-    let kind = error.kind();
-    let code = error.code();
-    if kind == ErrorKind::Invalid {
-        return error.argument() == Some(option) || text.contains(&format!("`{option}`"));
+/// Whether the value of an option can have caused an error with this message.
+fn may_have_caused(option: &str, error: &Error, message: &str) -> bool {
+    // An error of the validation names the option that it is about.
+    if error.kind() == ErrorKind::Invalid {
+        return error.argument() == Some(option) || message.contains(&format!("`{option}`"));
     }
 
-    // The server's messages may be translated, and a pooler has one code for all.
-    let lacks_database = code == Some("3D000") || has(&["no such database"]);
+    // The server's messages may be translated, so its code is checked. PgBouncer has one code for
+    // all errors, so its message is.
+    let lacks_database =
+        error.code() == Some(INVALID_CATALOG_NAME) || message.contains("no such database");
+    let is_denied_by_server = error.kind() == ErrorKind::Denied && error.code().is_some();
+
     match option {
-        "host" | "hostaddr" | "port" => kind == ErrorKind::Unavailable || lacks_database,
+        "host" | "hostaddr" | "port" => error.kind() == ErrorKind::Unavailable || lacks_database,
         "dbname" => lacks_database,
-        "user" => {
-            kind == ErrorKind::Denied && code.is_some() && !lacks_database || has(&[NO_PASSWORD])
-        }
+        "user" => (is_denied_by_server && !lacks_database) || message.contains(NO_PASSWORD),
         "password" | "passfile" => is_wrong_password(error),
-        "channel_binding" => has(&["channel binding"]),
-        _ => has(&["TLS", "SSL", "certificate", "encryption", "channel binding"]),
+        "channel_binding" => message.contains("channel binding"),
+        _tls_option => {
+            let tls_words = ["TLS", "SSL", "certificate", "encryption", "channel binding"];
+            tls_words.iter().any(|word| message.contains(word))
+        }
     }
 }
 
+/// What to write in the URL, so that the variable for this option no longer applies.
 fn override_of(option: &str) -> String {
     match option {
         "password" | "passfile" => "a password or `passfile=FILE`".to_owned(),

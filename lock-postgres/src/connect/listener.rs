@@ -1,8 +1,9 @@
-//! The connection to the `listen_url`, which receives handoffs and revocations behind a pooler.
+//! The connection to the `listen_url`, which receives notifications for a process behind a pooler.
 //!
-//! After each `LISTEN`, it asks the worker to send a test message on the main connection, and
-//! counts as working only once a message has arrived. It is pinged while it is quiet, and
-//! reconnects with backoff. Waiters poll whenever it does not work.
+//! The worker's task runs [`listen`]. After each `LISTEN`, the listener asks the worker to send a
+//! test message on the main connection, and counts as working only once a message has arrived. It
+//! pings the server while no messages come, and reconnects with backoff. Whenever it does not work,
+//! the process's lock waiters poll instead.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use leasehold::{
 };
 use tokio::sync::{Notify, watch};
 
-use super::{Dialer, Link, backoff::ReconnectBackoff, latest_primary};
+use super::{Dialer, Link, backoff::ReconnectBackoff, latest_primary, link::PingResponse};
 use crate::inbox::Inbox;
 
 /// How often a test notification is sent until one arrives.
@@ -22,7 +23,8 @@ const TEST_NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 /// After so long without a message the server is pinged, and has as long to respond.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Listens whenever the process `is_active`. While it receives nothing, waiters poll.
+/// Listens whenever the process `is_active`, and disconnects while it is idle. `test_wanted` asks
+/// the worker for a test message.
 pub(crate) async fn listen(
     dialer: &Dialer,
     inbox: &Inbox,
@@ -38,15 +40,22 @@ pub(crate) async fn listen(
     }
 }
 
+/// Connects and delivers messages, again after each failure. This never ends.
 async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
     let mut backoff = ReconnectBackoff::new(dialer, Purpose::Subscription);
     loop {
         backoff.wait().await;
-        let link = subscribe(dialer, &inbox.listening_name).await;
-        backoff.record_attempt(link.as_ref().err());
-        inbox.listen_result.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
-        let Ok(mut link) = link else { continue };
+        let attempt = subscribe(dialer, &inbox.listening_name).await;
+        backoff.record_attempt(&attempt);
+        let mut link = match attempt {
+            Ok(link) => link,
+            Err(error) => {
+                inbox.listen_result.send_replace(Some(Err(error)));
+                continue;
+            }
+        };
 
+        inbox.listen_result.send_replace(Some(Ok(())));
         backoff.record_success();
         inbox.revocations.notify_may_have_missed();
 
@@ -65,12 +74,14 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
     }
 }
 
-/// Asks for test messages until any message arrives. A pooler in transaction mode accepts `LISTEN`,
-/// and so does another database. Only a message shows that listening works. `None` if the
-/// connection has ended.
+/// Asks for test messages until any message arrives. `None` if the connection has ended or is
+/// silent.
+///
+/// Only a message shows that listening works, since `LISTEN` also succeeds on another database, or
+/// through a pooler in transaction mode.
 async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -> Option<String> {
     let runtime = &dialer.runtime;
-    let mut warned = false;
+    let mut has_warned = false;
 
     loop {
         test_wanted.notify_one();
@@ -79,12 +90,14 @@ async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -
             return message;
         }
 
-        let message = ping(link, dialer).await?;
-        if !message.is_empty() {
+        if let PingResponse::Notification(message) = ping(link, dialer).await?
+            && !message.is_empty()
+        {
             return Some(message);
         }
 
-        if !std::mem::replace(&mut warned, true) {
+        if !has_warned {
+            has_warned = true;
             observe::warn!(
                 server = dialer.display_name,
                 "no test message has arrived, so waiters poll: listen_url must point at the same \
@@ -94,30 +107,42 @@ async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -
     }
 }
 
-/// `None` if the connection has ended or is silent.
+/// Waits for a message, and pings the server meanwhile. `None` if the connection has ended or is
+/// silent.
 async fn next_message(link: &mut Link, dialer: &Dialer) -> Option<String> {
-    let deadline = dialer.runtime.now() + PING_INTERVAL;
-    match timeout_at(dialer.runtime.clock(), deadline, link.notification()).await {
-        Some(message) => message,
-        None => ping(link, dialer).await,
+    let runtime = &dialer.runtime;
+
+    loop {
+        let deadline = runtime.now() + PING_INTERVAL;
+        if let Some(message) = timeout_at(runtime.clock(), deadline, link.notification()).await {
+            return message;
+        }
+        if let PingResponse::Notification(message) = ping(link, dialer).await? {
+            return Some(message);
+        }
     }
 }
 
-async fn ping(link: &mut Link, dialer: &Dialer) -> Option<String> {
-    timeout_at(dialer.runtime.clock(), dialer.runtime.now() + PING_INTERVAL, link.ping()).await?
+/// `None` if the connection has ended or is silent.
+async fn ping(link: &mut Link, dialer: &Dialer) -> Option<PingResponse> {
+    let deadline = dialer.runtime.now() + PING_INTERVAL;
+    timeout_at(dialer.runtime.clock(), deadline, link.ping()).await.flatten()
 }
 
-/// Connects, and listens on the channel of this client.
-pub(crate) async fn subscribe(dialer: &Dialer, client: &str) -> Result<Link> {
-    let listen = format!("LISTEN {client}");
-    let subscribe = |link| async move {
-        let mut link = latest_primary(link, dialer).await;
-        link.script(&listen).await.map(|()| link)
-    };
-    dialer.dial(subscribe).await
+/// Connects, and listens on `channel`.
+pub(crate) async fn subscribe(dialer: &Dialer, channel: &str) -> Result<Link> {
+    let sql = format!("LISTEN {channel}");
+    dialer.dial(|link| listen_on_primary(link, dialer, &sql)).await
 }
 
-/// Sends a message that means nothing, on another connection than the one that listens.
-pub(crate) async fn send_test(link: &mut Link, client: &str) -> Result<()> {
-    link.query("SELECT 'null' FROM pg_catalog.pg_notify($1, 'test')", &[client]).await
+async fn listen_on_primary(link: Link, dialer: &Dialer, listen_sql: &str) -> Result<Link> {
+    let mut link = latest_primary(link, dialer).await;
+    link.execute_script(listen_sql).await?;
+    Ok(link)
+}
+
+/// Sends a test message to `channel`. `link` must be another connection than the one that listens.
+pub(crate) async fn send_test(link: &mut Link, channel: &str) -> Result<()> {
+    // The JSON text `null` is read as `()`.
+    link.query("SELECT 'null' FROM pg_catalog.pg_notify($1, 'test')", &[channel]).await
 }

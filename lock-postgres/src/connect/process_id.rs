@@ -1,7 +1,8 @@
 //! Reads the process id that the other end of a connection has reported at the login.
 //!
-//! A server reports that of the session. A pooler invents one, since its client has no fixed
-//! session. The driver reveals the id only in a cancel request, so one is written into memory.
+//! `Link::detect_pooler` uses it: a server reports the id of the client's session, while a pooler
+//! invents one. The driver has no getter for the id, but includes it in a cancel request. So this
+//! module has the driver write such a request into memory, and parses it.
 
 use std::{
     convert::Infallible,
@@ -25,12 +26,15 @@ pub(super) async fn reported_to(client: &Client) -> Option<i32> {
     let mut written = Vec::new();
     client.cancel_token().cancel_query_raw(Recorder(&mut written), NoHandshake).await.ok()?;
 
+    // The request consists of 32-bit fields. With TLS, those of the request for TLS precede them.
     let (fields, _) = written.as_chunks();
-    let id = fields.iter().skip_while(|field| **field != CANCEL_REQUEST_CODE).nth(1)?;
-    Some(i32::from_be_bytes(*id))
+    let code_index = fields.iter().position(|field| *field == CANCEL_REQUEST_CODE)?;
+    let process_id = fields.get(code_index + 1)?;
+    Some(i32::from_be_bytes(*process_id))
 }
 
-/// A stream that records what is written to it. It replies `S` to the request for TLS.
+/// A stream that records what is written to it. The driver reads from it only after it has asked
+/// for TLS, and then gets `S`, with which a server agrees.
 struct Recorder<'a>(&'a mut Vec<u8>);
 
 /// A TLS connector that returns the stream unchanged, so that the request stays readable.

@@ -1,11 +1,13 @@
-//! Gives callers extra time to connect on first use and after an idle period: the *allowance*.
+//! Gives callers extra time to connect, on first use and after an idle period. That time is the
+//! *allowance*, and does not count against their own timeouts.
 //!
-//! - If there is no connection, callers spend it in [`Readiness::wait`], before their timeouts
-//!   start.
-//! - If a kept connection turns out to be stale, their operations are already under way.
-//!   [`Readiness::reconnect_end`] then tells them for how long their timeouts don't count.
+//! - If there is no connection, callers spend the allowance in [`Readiness::wait`], before their
+//!   timeouts start.
+//! - If a connection was kept while idle and then fails, their operations are already under way.
+//!   [`Readiness::reconnect_end`] then tells them until when their timeouts are suspended.
 //!
-//! The connection attempt continues after the allowance has run out.
+//! The worker's `Connection` reports its attempts here. An attempt outlasts the allowance if it
+//! needs to.
 
 use std::time::Duration;
 
@@ -14,25 +16,30 @@ use tokio::{sync::watch, task::unconstrained};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// No caller has asked for a connection yet. The first one starts this allowance.
-    Idle(Duration),
-    /// Callers wait until then.
-    Connecting(Timestamp),
+    /// No caller has asked for a connection yet. The first one starts the allowance.
+    Idle { allowance: Duration },
+    /// Callers wait for the connection until the deadline.
+    Connecting { deadline: Timestamp },
     /// The last attempt has failed, so callers no longer wait here.
     Failed,
-    /// Operations may have been sent. It stays so if the connection breaks.
+    /// An attempt has succeeded. This state lasts until the process is idle, even if the connection
+    /// breaks.
     Connected,
 }
 
 pub(crate) struct Readiness {
     state: watch::Sender<State>,
-    /// When the first attempt to connect after the last idle period, or its allowance, is over.
+    /// The end of the allowance for the first attempt after the last idle period, or the end of
+    /// that attempt if it came earlier. `None` before any such attempt.
     reconnect_end: Mutex<Option<Timestamp>>,
 }
 
 impl Readiness {
     pub(crate) fn new(allowance: Duration) -> Self {
-        Self { state: watch::Sender::new(State::Idle(allowance)), reconnect_end: Mutex::new(None) }
+        Self {
+            state: watch::Sender::new(State::Idle { allowance }),
+            reconnect_end: Mutex::new(None),
+        }
     }
 
     /// Whether there has been a connection since the process was last idle.
@@ -40,21 +47,27 @@ impl Readiness {
         *self.state.borrow() == State::Connected
     }
 
-    /// Waits until the attempt to connect or its allowance is over. The first caller `begin`s it.
-    pub(crate) async fn wait(&self, runtime: &Runtime, begin: impl FnOnce() + Send) {
-        let is_first = self.state.send_if_modified(|state| {
-            let State::Idle(allowance) = *state else { return false };
-            *state = State::Connecting(runtime.now() + allowance);
-            true
-        });
-        if is_first {
-            begin();
+    /// Waits until the attempt to connect or its allowance is over. Only the first caller's
+    /// `start_connecting` is called.
+    pub(crate) async fn wait(&self, runtime: &Runtime, start_connecting: impl FnOnce() + Send) {
+        if self.start_allowance(runtime) {
+            start_connecting();
         }
 
         let mut states = self.state.subscribe();
-        let State::Connecting(deadline) = *states.borrow_and_update() else { return };
-        // Under a `block_on` within a task, tokio's budget is never refilled.
+        let State::Connecting { deadline } = *states.borrow_and_update() else { return };
+        // `unconstrained`, because a caller may `block_on` this within a tokio task. Tokio's
+        // cooperative budget is then never refilled, and the wait would hang.
         timeout_at(runtime.clock(), deadline, unconstrained(states.changed())).await;
+    }
+
+    /// Moves from `Idle` to `Connecting`. Returns `false` in any other state.
+    fn start_allowance(&self, runtime: &Runtime) -> bool {
+        self.state.send_if_modified(|state| {
+            let State::Idle { allowance } = *state else { return false };
+            *state = State::Connecting { deadline: runtime.now() + allowance };
+            true
+        })
     }
 
     /// Until when operations that are under way wait for a connection outside of their timeouts.
@@ -67,15 +80,29 @@ impl Readiness {
     }
 
     pub(crate) fn record_attempt(&self, has_succeeded: bool, now: Timestamp) {
+        if has_succeeded { self.record_success(now) } else { self.record_failure(now) }
+    }
+
+    /// Records that an attempt to connect has succeeded.
+    pub(super) fn record_success(&self, now: Timestamp) {
+        self.end_attempt(State::Connected, now);
+    }
+
+    /// Records that an attempt to connect has failed.
+    pub(crate) fn record_failure(&self, now: Timestamp) {
+        self.end_attempt(State::Failed, now);
+    }
+
+    fn end_attempt(&self, outcome: State, now: Timestamp) {
         if let Some(end) = &mut *self.reconnect_end.lock() {
             *end = now.min(*end);
         }
         if !self.was_connected() {
-            self.state.send_replace(if has_succeeded { State::Connected } else { State::Failed });
+            self.state.send_replace(outcome);
         }
     }
 
     pub(super) fn become_idle(&self, allowance: Duration) {
-        self.state.send_replace(State::Idle(allowance));
+        self.state.send_replace(State::Idle { allowance });
     }
 }

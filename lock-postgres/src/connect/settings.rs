@@ -13,8 +13,15 @@ pub(crate) struct ValidatedConfig {
     pub(crate) listener: Option<Dialer>,
     pub(crate) schema: LockSchema,
     /// The statement for all operations, `CALL leasehold.run(…)`, rewritten for that schema.
-    pub(crate) run: String,
+    pub(crate) run_sql: String,
     pub(crate) response_timeout: Timeout,
-    pub(crate) install: bool,
+    pub(crate) install: InstallPolicy,
     pub(crate) allow_fsync_off: bool,
+}
+
+/// Whether a new connection may install, upgrade or repair the schema.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InstallPolicy {
+    IfNeeded,
+    Never,
 }

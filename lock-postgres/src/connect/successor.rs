@@ -1,10 +1,11 @@
-//! Avoids an old primary that has come back beside the standby that replaced it.
+//! Avoids an old primary that has come back beside the standby that was promoted to replace it.
 //!
-//! Two primaries are not refused, because that would also block the safe move to a promoted
-//! synchronous standby while the old primary still runs.
-//!
-//! Instead, a new connection asks the URL's other hosts for their timelines, and moves to the
+//! Each promotion begins a new *timeline* in PostgreSQL's write-ahead log. If the URL has several
+//! hosts, a new main or listening connection asks the others for their timelines, and moves to the
 //! primary with the latest one.
+//!
+//! Refusing to work with two primaries would be simpler. But it would also block the safe move to a
+//! promoted synchronous standby while the old primary still runs.
 
 use futures::future::join_all;
 use leasehold::{Result, observe};
@@ -13,6 +14,7 @@ use serde::Deserialize;
 
 use super::{Dialer, Link, Server};
 
+/// Returns the server's [`Lineage`]. It fails on a standby.
 const LINEAGE: &str = "
 SELECT pg_catalog.to_json(lineage)::text FROM (SELECT
     (pg_control_system()).system_identifier AS system,
@@ -21,47 +23,58 @@ SELECT pg_catalog.to_json(lineage)::text FROM (SELECT
 /// Another host gets the connection timeout divided by this, so a silent one costs little.
 const TIMEOUT_DIVISOR: u32 = 5;
 
+/// Which cluster a primary belongs to, and how far along its promotions it is.
 #[derive(Deserialize)]
 struct Lineage {
-    /// The same for a primary and all of its standbys.
+    /// The system identifier, which is the same for a primary and all of its standbys.
     system: i64,
-    /// Eight hexadecimal digits, which each promotion increases.
+    /// Eight hexadecimal digits, which each promotion increases. They compare correctly as text.
     timeline: String,
 }
 
-/// Returns `link`, or a connection to the host of the url that was promoted after its server.
+/// A connection to one of the other primaries.
+struct Primary {
+    lineage: Lineage,
+    link: Link,
+}
+
+/// Returns `link`, or else a link to a host that was promoted after the server of `link`.
 pub(crate) async fn latest_primary(mut link: Link, dialer: &Dialer) -> Link {
     if dialer.servers.len() < 2 {
         return link;
     }
-    let Ok(own) = link.query::<Lineage>(LINEAGE, &[]).await else { return link };
+    let Ok(mut latest) = link.query::<Lineage>(LINEAGE, &[]).await else { return link };
 
-    let others = dialer.servers.iter().filter(|server| link.server.as_ref() != Some(server));
-    let asked = join_all(others.map(|server| ask_primary(server, dialer))).await;
+    let other_servers = dialer.servers.iter().filter(|server| link.server.as_ref() != Some(server));
+    let results = join_all(other_servers.map(|server| connect_to_primary(server, dialer))).await;
 
-    let mut timeline = own.timeline;
-    for (other, other_link) in asked.into_iter().flatten() {
-        if other.system == own.system && other.timeline > timeline {
+    for other in results.into_iter().filter_map(Result::ok) {
+        if other.lineage.system == latest.system && other.lineage.timeline > latest.timeline {
             observe::warn!(
                 server = dialer.display_name,
                 "a replaced primary accepts writes again, so its successor is used: stop the old \
                  primary, since processes that are connected to it don't share these locks"
             );
-            timeline = other.timeline;
-            std::mem::replace(&mut link, other_link).close();
+            latest = other.lineage;
+            std::mem::replace(&mut link, other.link).close();
         } else {
-            other_link.close();
+            other.link.close();
         }
     }
     link
 }
 
 /// Fails if the host is no primary, is silent, or hides its timeline.
-async fn ask_primary(server: &Server, dialer: &Dialer) -> Result<(Lineage, Link)> {
+async fn connect_to_primary(server: &Server, dialer: &Dialer) -> Result<Primary> {
     let timeout = match dialer.timeout {
         Timeout::Default(step) => Timeout::Default(step / TIMEOUT_DIVISOR),
         Timeout::Set(total) => Timeout::Set(total / TIMEOUT_DIVISOR),
     };
-    let only = Dialer { servers: vec![server.clone()], timeout, ..dialer.clone() };
-    only.dial(|mut link: Link| async move { Ok((link.query(LINEAGE, &[]).await?, link)) }).await
+    let host_dialer = Dialer { servers: vec![server.clone()], timeout, ..dialer.clone() };
+    host_dialer.dial(read_lineage).await
+}
+
+async fn read_lineage(mut link: Link) -> Result<Primary> {
+    let lineage = link.query(LINEAGE, &[]).await?;
+    Ok(Primary { lineage, link })
 }

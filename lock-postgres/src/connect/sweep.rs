@@ -1,9 +1,9 @@
-//! Deletes expired leases and queue entries (*claims*) from the server's table, periodically.
+//! A *sweep* deletes expired leases and queue entries (*claims*) from the server's table.
 //!
-//! A *short* sweep shares the main connection, so it has a short timeout. While another session has
-//! a long transaction, a sweep can take much longer. After two cancellations, a *long* sweep
-//! therefore runs on a dedicated connection. No lock depends on a sweep, so failures are only
-//! logged.
+//! The worker runs a *short* sweep periodically. That shares the main connection, so the server
+//! cancels it after a short timeout. While another session has a long transaction, a sweep can need
+//! much longer. After two cancellations, [`Failures`] therefore asks [`serve_long_sweeps`] for a
+//! *long* sweep on a dedicated connection. No lock depends on a sweep, so failures are only logged.
 
 use std::time::Duration;
 
@@ -19,17 +19,19 @@ pub(super) const SHORT_SWEEP_TIMEOUT: Duration = Duration::from_millis(250);
 /// The `statement_timeout` of a sweep on a dedicated connection.
 const LONG_SWEEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// After so many short sweeps in a row were cancelled, a long one follows. One is not enough, since
-/// a stall of the server cancels a sweep of many processes, which must not all connect.
+/// After so many cancelled short sweeps, a long one follows. One is not enough: a brief stall of
+/// the server cancels the sweeps of many processes, which must not all open another connection.
 const CANCELLATIONS_BEFORE_LONG_SWEEP: u32 = 2;
 
 /// The SQLSTATE of a statement that has run into its `statement_timeout`.
 const QUERY_CANCELED: &str = "57014";
 
-/// The statements of one sweep, which return a [`Reply`]. They bypass the procedure `run`: it
-/// commits, and so can't share a round trip with the setting of a timeout.
-pub(super) fn statements(settings: &ValidatedConfig, limit: Duration) -> String {
-    let millis = limit.as_millis();
+/// The statements of one sweep, which return a [`Reply`]. Its commit need not be durable.
+///
+/// Other operations go through the SQL procedure `run`. These call `apply` directly, because `run`
+/// commits, and so can't share a transaction with the `SET LOCAL` of a timeout.
+pub(super) fn statements(settings: &ValidatedConfig, timeout: Duration) -> String {
+    let millis = timeout.as_millis();
     settings.schema.rewrite(&format!(
         r#"SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
         SET LOCAL statement_timeout = {millis};
@@ -42,23 +44,26 @@ pub(super) fn statements(settings: &ValidatedConfig, limit: Duration) -> String 
 #[derive(PartialEq, Eq)]
 pub(crate) enum Outcome {
     Finished,
+    /// The server deletes a limited number of rows per sweep, and has reached that limit.
     ClaimsLeft,
 }
 
 impl Outcome {
     pub(crate) fn of(reply: &Reply) -> Self {
         match reply.answers[..] {
-            [Response::Done(false)] => Self::ClaimsLeft,
+            [Response::Done(has_deleted_all)] if !has_deleted_all => Self::ClaimsLeft,
             _ => Self::Finished,
         }
     }
 }
 
-/// The sweeps that have failed since the last success.
+/// The short sweeps that have failed since the last success.
 pub(crate) struct Failures<'a> {
     settings: &'a ValidatedConfig,
     long_sweep_wanted: &'a Notify,
+    /// How many were cancelled since the last request for a long sweep.
     cancellations: u32,
+    /// Whether a failure other than a cancellation was logged. Only the first one is.
     has_warned: bool,
 }
 
@@ -67,6 +72,7 @@ impl<'a> Failures<'a> {
         Self { settings, long_sweep_wanted, cancellations: 0, has_warned: false }
     }
 
+    /// Records the success of a short sweep.
     pub(crate) const fn clear(&mut self) {
         self.cancellations = 0;
         self.has_warned = false;
@@ -89,14 +95,18 @@ impl<'a> Failures<'a> {
 
 /// Does a long sweep whenever one is `wanted`. This never ends.
 pub(crate) async fn serve_long_sweeps(settings: &ValidatedConfig, wanted: &Notify) {
+    // Of consecutive failures, only the first is logged.
     let mut has_warned = false;
     loop {
         wanted.notified().await;
-        let result = Box::pin(long_sweep(settings)).await;
-        if !has_warned && let Err(error) = &result {
-            warn(settings, error);
+        match Box::pin(long_sweep(settings)).await {
+            Ok(()) => has_warned = false,
+            Err(_) if has_warned => {}
+            Err(error) => {
+                warn(settings, &error);
+                has_warned = true;
+            }
         }
-        has_warned = result.is_err();
     }
 }
 
@@ -109,9 +119,11 @@ async fn long_sweep(settings: &ValidatedConfig) -> Result<()> {
     let mut link = settings.dialer.dial(|link: Link| async { Ok(link) }).await?;
 
     loop {
-        let reply =
-            timeout_at(runtime.clock(), runtime.now() + timeout, link.query_script(&sql)).await;
-        let reply = reply.ok_or_else(|| Error::no_answer("sweep", timeout))??;
+        let deadline = runtime.now() + timeout;
+        let reply = match timeout_at(runtime.clock(), deadline, link.query_script(&sql)).await {
+            Some(result) => result?,
+            None => return Err(Error::no_answer("sweep", timeout)),
+        };
         if Outcome::of(&reply) == Outcome::Finished {
             link.close();
             return Ok(());

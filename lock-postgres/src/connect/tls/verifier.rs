@@ -1,4 +1,8 @@
-//! Accepts a server's certificate with or without verification, and records which it was.
+//! The rustls verifier for one handshake. It accepts the server's certificate with or without
+//! verification, as `sslmode` says, and records which of the two it did.
+//!
+//! The handshake's signature is checked in either case. It proves that the server has the key of
+//! its certificate, which SCRAM's channel binding relies on.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,16 +20,17 @@ use super::Encryption;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// `None` if any certificate is accepted.
+    /// Verifies the certificate against the trusted roots. `None` if any certificate is accepted.
     pub(super) trust: Option<Arc<Trust>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
+    /// Shared with the [`Handshake`](super::Handshake), from which the dialer reads it.
     pub(super) outcome: Arc<OnceLock<Encryption>>,
 }
 
 impl Verifier {
-    /// Whether the server has the key of its certificate, which channel binding relies on. This is
-    /// for certificates that rustls can't read, such as those of version 1.
-    fn verify_by_key(
+    /// Checks the handshake's signature for a certificate that rustls can't parse, such as one of
+    /// X.509 version 1. Another parser extracts the public key.
+    fn verify_with_raw_key(
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
@@ -35,14 +40,19 @@ impl Verifier {
             Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
         let key = &parsed.tbs_certificate().subject_public_key_info().subject_public_key;
 
-        let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);
-        algorithms
-            .any(|algorithm| {
-                algorithm.verify_signature(key.raw_bytes(), message, signed.signature()).is_ok()
-            })
-            .then(HandshakeSignatureValid::assertion)
-            .ok_or(CertificateError::BadSignature.into())
+        // A signature scheme maps to several algorithms, such as one for each elliptic curve.
+        for (scheme, algorithms) in self.algorithms.mapping {
+            if *scheme != signed.scheme {
+                continue;
+            }
+            for algorithm in *algorithms {
+                if algorithm.verify_signature(key.raw_bytes(), message, signed.signature()).is_ok()
+                {
+                    return Ok(HandshakeSignatureValid::assertion());
+                }
+            }
+        }
+        Err(CertificateError::BadSignature.into())
     }
 }
 
@@ -73,7 +83,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         match ParsedCertificate::try_from(certificate) {
             Ok(_) => crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms),
-            Err(_) => self.verify_by_key(message, certificate, signed),
+            Err(_) => self.verify_with_raw_key(message, certificate, signed),
         }
     }
 
@@ -85,7 +95,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         match ParsedCertificate::try_from(certificate) {
             Ok(_) => crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms),
-            Err(_) => self.verify_by_key(message, certificate, signed),
+            Err(_) => self.verify_with_raw_key(message, certificate, signed),
         }
     }
 

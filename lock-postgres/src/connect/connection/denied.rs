@@ -1,0 +1,59 @@
+//! Decides whether a call that was denied for lack of a privilege is worth retrying.
+//!
+//! When credentials rotate, the old user loses its privileges or is dropped, but its sessions stay
+//! open. A new login may then have the privileges again, so jobs and elections should retry instead
+//! of ending. `Connection::call` asks [`may_recover`] before it drops the denied connection.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use leasehold::{Timestamp, timeout_at};
+
+use crate::{
+    connect::{Link, ValidatedConfig},
+    preflight,
+};
+
+/// Whether a new login may have the privilege that the session of `link` was denied.
+pub(super) async fn may_recover(link: &mut Link, settings: &ValidatedConfig) -> bool {
+    // Retries end when a new connection fails the preflight's privilege check. If even the denied
+    // session passes that check, they would go on forever.
+    if passes_privilege_check(link, settings).await {
+        return false;
+    }
+    if !settings.dialer.login.has_fixed_user {
+        return true;
+    }
+
+    // No other user can replace a fixed one, so a rejected login is final from now on.
+    settings.dialer.was_accepted.store(false, SeqCst);
+    may_log_in_again(link, settings).await
+}
+
+async fn passes_privilege_check(link: &mut Link, settings: &ValidatedConfig) -> bool {
+    let clock = settings.dialer.runtime.clock();
+    let checking = preflight::has_privileges(link, settings);
+
+    let has_privileges = timeout_at(clock, deadline(settings), checking).await;
+    has_privileges.unwrap_or(false)
+}
+
+/// Whether a role still has the name of this session's user, or a pooler chose that user and can
+/// choose another. A new connection may not show that, because PgBouncer keeps a dropped user
+/// waiting instead of rejecting it.
+async fn may_log_in_again(link: &mut Link, settings: &ValidatedConfig) -> bool {
+    // Unlike `session_user`, this setting can be read after the role was dropped.
+    let sql = "SELECT (to_regrole(quote_ident(role)) IS NOT NULL OR role <> $1)::text \
+               FROM current_setting('session_authorization') AS role";
+    let login_name = link.user.clone();
+    let clock = settings.dialer.runtime.clock();
+
+    match timeout_at(clock, deadline(settings), link.query(sql, &[&login_name])).await {
+        Some(Ok(may_log_in)) => may_log_in,
+        Some(Err(_)) | None => false,
+    }
+}
+
+/// When a query that is sent now is given up.
+fn deadline(settings: &ValidatedConfig) -> Timestamp {
+    settings.dialer.runtime.now() + settings.response_timeout.silence()
+}

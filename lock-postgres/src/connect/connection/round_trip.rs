@@ -1,0 +1,193 @@
+//! The round trips that the pipeline's worker makes on the main connection.
+//!
+//! Each method gets the [`Link`] that the worker has taken from the [`Connection`]. `call` and
+//! `sweep` send their statement, wait for the response while a [`Probe`] watches for a dead link,
+//! and then put the link back or drop it.
+
+use std::{future::pending, pin::pin, time::Duration};
+
+use futures::{FutureExt as _, future::join};
+use leasehold::{__internal::with_refused_relogin, Error, Result, Runtime, Timestamp, timeout_at};
+use leasehold_net::{DIAL_INTERVAL, FailureDetector, SILENCE_TIMEOUT};
+
+use super::{Connection, denied, idle::IdleState};
+use crate::{
+    connect::{Link, ValidatedConfig, backoff::ReconnectBackoff, listener, probe::Probe, sweep},
+    error::{INSUFFICIENT_PRIVILEGE, is_conflict, leaves_connection_usable},
+    protocol::{Batch, Reply},
+};
+
+impl Connection<'_> {
+    /// Sends batches in one round trip, under this process's name on the server (`client`).
+    /// `when_overdue` starts to run once the response is overdue.
+    ///
+    /// Any error but a lock conflict drops the link, since the address may lead to a healthy server
+    /// by now.
+    pub(crate) async fn call(
+        &mut self,
+        mut link: Link,
+        client: &str,
+        batches: &[Batch],
+        when_overdue: impl Future<Output = ()> + Send,
+    ) -> Result<Vec<Reply>> {
+        let settings = &self.shared.settings;
+        let sent = self.begin_round_trip(&link);
+
+        let call = link.run(&settings.run_sql, client, batches);
+        let response = match self.await_response(&settings.run_sql, call, sent, when_overdue).await
+        {
+            Some(Err(error)) if error.code() == Some(INSUFFICIENT_PRIVILEGE) => {
+                // Jobs and elections retry after a refused login, and end after any other denial.
+                let may_recover = denied::may_recover(&mut link, settings).boxed().await;
+                Some(Err(with_refused_relogin(error, may_recover)))
+            }
+            response => response,
+        };
+        self.end_round_trip(link, sent, response, is_conflict)
+    }
+
+    /// Like [`call`](Self::call), for a short [`sweep`](mod@sweep) of expired rows. If only the
+    /// statement fails, the link is kept.
+    pub(crate) async fn sweep(
+        &mut self,
+        mut link: Link,
+        when_overdue: impl Future<Output = ()> + Send,
+    ) -> Result<Reply> {
+        let sql = sweep::statements(&self.shared.settings, sweep::SHORT_SWEEP_TIMEOUT);
+        let sent = self.begin_round_trip(&link);
+
+        let response = self.await_response(&sql, link.query_script(&sql), sent, when_overdue).await;
+        self.end_round_trip(link, sent, response, leaves_connection_usable)
+    }
+
+    /// Sends a test notification to this process's [`listener`]. A failure only drops the link,
+    /// since the listener asks for another test if none arrives.
+    pub(crate) async fn send_test(&mut self, mut link: Link) {
+        let ValidatedConfig { dialer, response_timeout, .. } = &self.shared.settings;
+        let deadline = dialer.runtime.now() + response_timeout.silence();
+        let sending = listener::send_test(&mut link, &self.shared.inbox.listening_name);
+
+        match timeout_at(dialer.runtime.clock(), deadline, sending).await {
+            Some(Ok(())) => self.put_back(link),
+            Some(Err(_)) => {}
+            None => self.abandon(link),
+        }
+    }
+
+    /// Tells the failure detector which latency to expect, and returns the time of sending.
+    fn begin_round_trip(&self, link: &Link) -> Timestamp {
+        self.detector.note_latency(link.latency.expected());
+        self.shared.settings.dialer.runtime.now()
+    }
+
+    /// Waits for the `response` to `statement`, and probes the server if it is late. `None` if the
+    /// link is dead, or has been silent for too long.
+    async fn await_response<T: Send>(
+        &mut self,
+        statement: &str,
+        response: impl Future<Output = T> + Send,
+        sent: Timestamp,
+        when_overdue: impl Future<Output = ()> + Send,
+    ) -> Option<T> {
+        let settings = &self.shared.settings;
+        let runtime = &settings.dialer.runtime;
+        let detector = &*self.detector;
+        let probe = Probe { settings, detector, statement, sent };
+
+        // These two only run beside the wait, and never end it.
+        let logging = log_if_server_hangs(&mut self.backoff, detector, runtime, sent);
+        let overdue_work = detector.overdue().then(|()| join(when_overdue, logging));
+
+        // Only the branches below give the link up.
+        let is_given_up = || false;
+        let response = pin!(response);
+        tokio::select! {
+            biased;
+            response = detector.wait(runtime.clock(), response, is_given_up) => response,
+            () = detector.until_dead(runtime.clock(), || probe.finds_connection_dead()) => None,
+            () = until_stale(settings, detector, sent), if self.idle.is_kept() => None,
+            never = overdue_work.then(|_| pending()) => never,
+        }
+    }
+
+    /// Keeps the link after a response, or after an error that `is_harmless` to the link.
+    fn end_round_trip<T>(
+        &mut self,
+        link: Link,
+        sent: Timestamp,
+        response: Option<Result<T>>,
+        is_harmless: fn(&Error) -> bool,
+    ) -> Result<T> {
+        let took = self.shared.settings.dialer.runtime.now().since(sent);
+        let error = match response {
+            Some(Err(error)) if !is_harmless(&error) => error,
+            Some(result) => {
+                self.keep_working_link(link, took);
+                return result;
+            }
+            None => {
+                self.abandon(link);
+                Error::no_answer("batch", in_whole_millis(took))
+            }
+        };
+
+        self.record_lost_link(&error, took);
+        Err(error)
+    }
+
+    fn keep_working_link(&mut self, mut link: Link, took: Duration) {
+        link.latency.record(took);
+        self.idle = IdleState::Active;
+        self.put_back(link);
+        self.report_listening();
+        self.backoff.record_success();
+    }
+
+    fn record_lost_link(&mut self, error: &Error, took: Duration) {
+        self.report_listening();
+
+        // The end of a link that was kept while the process was idle is no outage.
+        if let IdleState::Kept(session) = self.idle {
+            self.idle = IdleState::Stale { session, time_lost: took };
+            self.backoff.record_close();
+        } else {
+            self.backoff.record_failure(error);
+        }
+    }
+
+    /// Cancels the link's statement and closes the link, in a task of its own.
+    fn abandon(&self, link: Link) {
+        let dialer = &self.shared.settings.dialer;
+        dialer.runtime.spawn(link.abandon(dialer.runtime.clone(), dialer.timeout.get()).boxed());
+    }
+}
+
+/// Ends when the first statement after an idle period should be given up.
+///
+/// Silence then probably means that a proxy has dropped the link. So the statement gets only one
+/// timeout, unless a probe has seen it running.
+async fn until_stale(settings: &ValidatedConfig, detector: &FailureDetector, sent: Timestamp) {
+    let runtime = &settings.dialer.runtime;
+    runtime.sleep_until(sent + settings.response_timeout.get()).await;
+    if detector.is_stalled(runtime.now()) {
+        pending::<()>().await;
+    }
+}
+
+/// The link to a hung server is kept, but the outage still belongs in the log.
+async fn log_if_server_hangs(
+    backoff: &mut ReconnectBackoff<'_>,
+    detector: &FailureDetector,
+    runtime: &Runtime,
+    sent: Timestamp,
+) {
+    runtime.sleep_until(sent + SILENCE_TIMEOUT).await;
+    while !detector.is_server_silent() {
+        runtime.sleep(DIAL_INTERVAL).await;
+    }
+    backoff.record_failure(&Error::no_answer("batch", SILENCE_TIMEOUT));
+}
+
+const fn in_whole_millis(duration: Duration) -> Duration {
+    Duration::new(duration.as_secs(), duration.subsec_millis() * 1_000_000)
+}
