@@ -79,10 +79,6 @@ impl Readiness {
         *self.reconnect_end.lock() = Some(deadline);
     }
 
-    pub(crate) fn record_attempt(&self, has_succeeded: bool, now: Timestamp) {
-        if has_succeeded { self.record_success(now) } else { self.record_failure(now) }
-    }
-
     /// Records that an attempt to connect has succeeded.
     pub(super) fn record_success(&self, now: Timestamp) {
         self.end_attempt(State::Connected, now);

@@ -153,14 +153,13 @@ impl Pipeline {
     fn start_connecting(&self) {
         let (caller, _) = oneshot::channel();
         if self.enqueue(Priority::Normal, &Op::new(OpKind::Health), Some(caller)).is_err() {
-            let is_connected = false;
-            self.shared.readiness.record_attempt(is_connected, self.runtime().now());
+            self.shared.readiness.record_failure(self.runtime().now());
         }
     }
 
     /// Runs an operation. If the future is dropped before the operation's turn, nothing is sent.
     pub(crate) async fn call(&self, op: Op<'_>) -> Result<Response> {
-        let priority = if op.op == OpKind::Extend { Priority::High } else { Priority::Normal };
+        let priority = if op.kind == OpKind::Extend { Priority::High } else { Priority::Normal };
         self.call_as(priority, op).await
     }
 
@@ -177,7 +176,7 @@ impl Pipeline {
             Err(error) => error,
         };
 
-        let error = error.with_operation(op.op.name_in_errors());
+        let error = error.with_operation(op.kind.name_in_errors());
         match op.keys[..] {
             [key] => Err(error.with_key(&LockKey::new(key)?)),
             _ => Err(error),

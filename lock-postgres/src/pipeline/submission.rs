@@ -72,7 +72,7 @@ impl Submission {
 
         Ok(Self {
             json: serde_json::to_string(op).map_err(|error| unexpected(&error))?,
-            kind: op.op,
+            kind: op.kind,
             id: op.id,
             ttl: op.ttl.map(Duration::from_micros),
             wait: wait.map(Duration::from_micros),
@@ -81,7 +81,7 @@ impl Submission {
             sequence: 0,
             priority,
             weight,
-            is_new_request: op.op == OpKind::Acquire && !op.is_follow_up,
+            is_new_request: op.kind == OpKind::Acquire && !op.is_follow_up,
             ignores_timeout: op.ignores_timeout,
             caller: caller.map_or(Caller::Nobody, Caller::Waiting),
         })

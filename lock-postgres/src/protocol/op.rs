@@ -78,7 +78,8 @@ impl Serialize for OpKind {
 /// One operation. Like the SQL type `leasehold.op`, it has the fields of all kinds.
 #[derive(Serialize)]
 pub(crate) struct Op<'a> {
-    pub(crate) op: OpKind,
+    #[serde(rename = "op")]
+    pub(crate) kind: OpKind,
     pub(crate) keys: Vec<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_hex")]
     pub(crate) id: Option<LeaseId>,
@@ -151,7 +152,7 @@ impl<'a> Op<'a> {
     /// An operation without any arguments.
     pub(crate) const fn new(kind: OpKind) -> Self {
         Self {
-            op: kind,
+            kind,
             keys: Vec::new(),
             id: None,
             ttl: None,
@@ -171,12 +172,6 @@ impl<'a> Op<'a> {
 
     pub(crate) fn for_lease(kind: OpKind, key: &'a LockKey, id: LeaseId) -> Self {
         Self { id: Some(id), ..Self::for_key(kind, key) }
-    }
-
-    /// An `"extend"` or a `"release"` for the preflight's trial lock.
-    pub(crate) fn on_lease(name: &str, key: &'a LockKey, id: LeaseId) -> Self {
-        let kind = if name == "extend" { OpKind::Extend } else { OpKind::Release };
-        Self::for_lease(kind, key, id)
     }
 
     pub(crate) fn health() -> Self {
@@ -224,8 +219,8 @@ impl<'a> Op<'a> {
     /// Whether sending this twice is harmless. A second revocation could hit the next holder, and a
     /// second release would report that there was no lease.
     pub(crate) fn is_repeatable(&self) -> bool {
-        let is_revocation = self.op == OpKind::Revoke || self.token_to_revoke.is_some();
-        !is_revocation && !self.op.is_release_or_leave()
+        let is_revocation = self.kind == OpKind::Revoke || self.token_to_revoke.is_some();
+        !is_revocation && !self.kind.is_release_or_leave()
     }
 }
 

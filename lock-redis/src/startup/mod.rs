@@ -105,7 +105,7 @@ impl Startup {
             }
 
             let queue = self.connected.get_or_init(|| Queue::new(core));
-            let has_revocation_listener = self.process.is_watched();
+            let has_revocation_listener = self.process.has_locker_synchronized();
             if has_revocation_listener {
                 queue.listen_for_revocations();
             } else if uses_recovery && !self.config.only_queries {
