@@ -363,8 +363,22 @@ fn server_command(
     command.args(["--port", "0", "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"]);
     command.arg("--unixsocket").arg(folder.join(SOCKET));
     command.arg("--dir").arg(folder.join(""));
+    if options.iter().any(|option| option == "--cluster-enabled") && protects_cluster_bus() {
+        command.args(["--cluster-bus-port-protected-mode", "no"]);
+    }
     command.args(options).envs(variables.iter().cloned());
     command
+}
+
+/// Whether the server rejects a Cluster bus without TLS by default, as Redis does from 8.12 on.
+/// Older servers abort on the option that allows one.
+fn protects_cluster_bus() -> bool {
+    let Ok(output) = Command::new(binary()).arg("--version").output() else { return false };
+    let banner = String::from_utf8_lossy(&output.stdout);
+    let Some(version) = banner.strip_prefix("Redis server v=") else { return false };
+
+    let major_and_minor = version.split('.').take(2).map_while(|part| part.parse::<u32>().ok());
+    major_and_minor.ge([8, 12])
 }
 
 /// Returns the path of the server binary.
