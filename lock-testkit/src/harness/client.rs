@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use leasehold::__internal::Mutex;
 
 use super::{SimStore, Subject, ledger::Ledger};
-use crate::harness::sim::{Node, RequestFaults, RetainedLease};
+use crate::harness::sim::{Node, RequestFaults, RetainedLease, quote_debug};
 
 /// Runs the operations of a client, until it has done them all, crashes or is shut down. `own_ask`
 /// is whether the service has a point that is named as requests are in plans. If there is
@@ -41,11 +41,12 @@ pub(super) async fn serve<S: Subject>(
         let service = &service;
         let ledger = &ledger;
         open.0.push(Box::pin(async move {
-            node.say(format!("request `{op:?}` starts"));
+            let request = quote_debug(&op);
+            node.say(format!("request {request} starts"));
             let out = node.serve(number, faults, S::call(service, op.clone())).await.flatten();
             node.say(match &out {
-                Some(out) => format!("request `{op:?}` returns `{out:?}`"),
-                None => format!("request `{op:?}` ends with an unknown outcome"),
+                Some(out) => format!("request {request} returns {}", quote_debug(out)),
+                None => format!("request {request} ends with an unknown outcome"),
             });
             ledger.end(number, out, node);
         }));

@@ -148,7 +148,10 @@ impl<Op: fmt::Debug, Out> CaseResult<Op, Out> {
             let summary = explain::tell(run, &self.calls);
             page::story(run, &summary, &repeats::lines(run, &summary))
         });
-        annotated_html(history, &report, &bands, &Annotations { story, leases: known_leases(run) })
+        let headline = run.finding().filter(|finding| has_code_spans(finding));
+        let headline = headline.map(|finding| page::inline(&finding.to_string()));
+        let annotations = Annotations { headline, story, leases: known_leases(run) };
+        annotated_html(history, &report, &bands, &annotations)
     }
 }
 
@@ -168,6 +171,12 @@ impl<Op: fmt::Debug> Case<Op> {
              programs: vec![{programs}],\n  }};\n  assert_eq!(harness.run(&case).run.findings, []);"
         )
     }
+}
+
+/// Whether the backticks in a finding are the harness's. A user's message is shown as it is.
+const fn has_code_spans(finding: &Finding) -> bool {
+    use Finding::{Foreign, Orphan, Spinning, Stuck, Thread};
+    matches!(finding, Orphan { .. } | Stuck { .. } | Spinning { .. } | Foreign { .. } | Thread)
 }
 
 /// What the trace knows about each lease, and the history does not.

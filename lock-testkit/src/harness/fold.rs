@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{faults::describe, repeats::Line};
-use crate::harness::sim::{AccessRecord, Content, Origin, Run, Step};
+use crate::harness::sim::{AccessRecord, Content, Origin, Rounding, Run, Step, describe_validity};
 
 /// A trace of up to this many steps is shown whole.
 const SHORT_TRACE: usize = 80;
@@ -13,8 +13,9 @@ const MIN_FOLD: usize = 3;
 
 /// The text of the lines. A stretch in which nothing new happens is one line.
 pub(super) fn folded(run: &Run, lines: &[Line<'_>]) -> Vec<String> {
+    let rounding = Rounding::of(&run.trace);
     if lines.len() <= SHORT_TRACE {
-        return lines.iter().map(|line| text(run, line)).collect();
+        return lines.iter().map(|line| text(run, &rounding, line)).collect();
     }
 
     let implied = implied_points(run);
@@ -27,9 +28,9 @@ pub(super) fn folded(run: &Run, lines: &[Line<'_>]) -> Vec<String> {
             [.., (last, false)] if stretch.len() >= MIN_FOLD => texts.push(format!(
                 "… {} more lines like those above, until {:?}",
                 stretch.len(),
-                last.at.time()
+                rounding.instant(last.at.at_ns)
             )),
-            _ => texts.extend(stretch.iter().map(|(line, _)| text(run, line))),
+            _ => texts.extend(stretch.iter().map(|(line, _)| text(run, &rounding, line))),
         }
     }
     texts
@@ -72,7 +73,7 @@ fn shown(lines: &[Line<'_>]) -> Vec<bool> {
 }
 
 /// A step as reports show it. They say more about an access than the text of a trace does.
-fn text(run: &Run, line: &Line<'_>) -> String {
+fn text(run: &Run, rounding: &Rounding, line: &Line<'_>) -> String {
     let words = match line.step {
         Step::Access {
             client, origin: Origin { content: Content::Overhead(does), .. }, ..
@@ -83,7 +84,10 @@ fn text(run: &Run, line: &Line<'_>) -> String {
             let access = line.step.describe_access(line.data.as_deref()).unwrap_or_default();
             format!("store executes {access} ({})", origin.line())
         }
+        Step::LeaseConfirmed { client, lease, until_ns } => {
+            format!("client {client} {}", describe_validity(*lease, rounding.instant(*until_ns)))
+        }
         step => describe(run, step),
     };
-    format!("{:?} {words}", line.at.time())
+    format!("{:?} {words}", rounding.instant(line.at.at_ns))
 }

@@ -13,7 +13,7 @@ pub(super) fn failed_assertion(facts: &Facts<'_>) -> Option<String> {
         "Client {}'s {} panicked when the store executed it at {:?} ({}).",
         access.client(),
         facts.name(access.record),
-        access.at.time(),
+        facts.time(access.at),
         access.record.origin.line(),
     );
 

@@ -2,15 +2,10 @@
 
 use std::fmt::Debug;
 
-use super::{
-    Story, between,
-    facts::Lease,
-    lock::Wait,
-    names::{key_lists, quote_request},
-};
+use super::{Story, facts::Lease, lock::Wait, names::key_lists};
 use crate::harness::{
     Called,
-    sim::{Caller, KeyList},
+    sim::{Caller, KeyList, quote_debug},
 };
 
 impl Story<'_> {
@@ -29,8 +24,8 @@ impl Story<'_> {
         for (index, call) in calls.iter().enumerate().filter(|(_, call)| is_open(call)) {
             lines.push(format!(
                 "Client {client}'s request {} started at {:?} and never finished.{}",
-                quote_request(&call.op),
-                between(0, call.from.at_ns),
+                quote_debug(&call.op),
+                self.facts.rounding.instant(call.from.at_ns),
                 self.state_of(client, Caller::Request(index), &waits),
             ));
         }
@@ -71,7 +66,7 @@ impl Story<'_> {
                 words += ", not for a lock";
             }
             if let Some(last) = own.clone().next_back() {
-                let at = last.executed.unwrap_or(last.reached).time();
+                let at = facts.time(last.executed.unwrap_or(last.reached));
                 words += &format!("; its last access was {} at {at:?}", facts.name(last));
             }
             words += ".";
@@ -112,7 +107,7 @@ impl Story<'_> {
 
     fn describe_wait(&self, subject: &str, wait: &Wait<'_>) -> String {
         let keys = wait.first.keys();
-        let since = wait.first.sent.time();
+        let since = self.facts.time(wait.first.sent);
         let mut words = format!(" {subject} has been waiting for {keys} since {since:?}");
         if let Some((_, answer)) = wait.last_ended.and_then(|call| call.answer()) {
             words += &format!(", and has tried {} times (last result: {answer})", wait.attempts);
@@ -126,7 +121,7 @@ impl Story<'_> {
                     " Client {client} has detached a lease on {keys}, which nobody has resumed."
                 )
             } else {
-                format!(" Client {client} has held {keys} since {:?}.", from.time())
+                format!(" Client {client} has held {keys} since {:?}.", self.facts.time(*from))
             };
         }
         words

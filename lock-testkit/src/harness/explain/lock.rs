@@ -108,12 +108,12 @@ impl<'a> Exchanges<'a> {
 
     /// The calls that did not go well, in the order of their ends. With `all`, also the others,
     /// except renewals.
-    pub(super) fn answers(&self, all: bool) -> Option<String> {
-        self.list(|call| !call.went_well() || all && call.operation != Operation::Renewal)
+    pub(super) fn answers(&self, facts: &Facts<'_>, all: bool) -> Option<String> {
+        self.list(facts, |call| !call.went_well() || all && call.operation != Operation::Renewal)
     }
 
     /// The calls that did not go well, except the attempts of these waits.
-    pub(super) fn failures_outside(&self, waits: &[Wait<'_>]) -> Option<String> {
+    pub(super) fn failures_outside(&self, facts: &Facts<'_>, waits: &[Wait<'_>]) -> Option<String> {
         let is_attempt = |call: &Exchange<'_>| {
             waits.iter().any(|Wait { first, .. }| {
                 (first.client, first.caller, first.keys())
@@ -121,11 +121,11 @@ impl<'a> Exchanges<'a> {
                     && !first.sent.follows(call.sent)
             })
         };
-        self.list(|call| !call.went_well() && !is_attempt(call))
+        self.list(facts, |call| !call.went_well() && !is_attempt(call))
     }
 
     /// The calls that matter. What repeats a client's last call for the same keys is left out.
-    fn list(&self, matters: impl Fn(&Exchange<'_>) -> bool) -> Option<String> {
+    fn list(&self, facts: &Facts<'_>, matters: impl Fn(&Exchange<'_>) -> bool) -> Option<String> {
         let calls = self.0.values().filter(|call| matters(call));
         let mut ended: Vec<_> = calls.filter_map(|call| Some((call, call.answer()?))).collect();
         ended.sort_by_key(|(_, (at, _))| at.serial);
@@ -144,7 +144,7 @@ impl<'a> Exchanges<'a> {
 
         let mut words = "Responses from the lock server:".to_owned();
         for (Exchange { client, about, .. }, (at, answer)) in &ended {
-            words += &format!("\n  {:?} to client {client}, {about}: {answer}", at.time());
+            words += &format!("\n  {:?} to client {client}, {about}: {answer}", facts.time(*at));
         }
         if more > 0 {
             words += &format!("\n  and {more} more in the trace");

@@ -21,8 +21,8 @@ impl<'a> Story<'a> {
         leg: Leg,
         change: Change,
     ) -> Option<String> {
-        let sent = record.sent?.time();
-        let executed = record.executed.map(|at| at.time());
+        let sent = self.facts.time(record.sent?);
+        let executed = record.executed.map(|at| self.facts.time(at));
         let access = format!("Client {}'s {}", record.client, self.described(record));
 
         let fate = match (leg, change, executed) {
@@ -52,7 +52,7 @@ impl<'a> Story<'a> {
     pub(super) fn lost_requests(&self, records: &[&'a AccessRecord]) -> Option<String> {
         let (first, last) = (records.first()?, records.last()?);
         let access = format!("Client {}'s {}", first.client, self.described(first));
-        let from = first.sent?.time();
+        let from = self.facts.time(first.sent?);
 
         let fate = match records.len() {
             1 => {
@@ -61,7 +61,7 @@ impl<'a> Story<'a> {
             count => format!(
                 "{access} was lost on its way {count} times in a row, from {from:?} to {:?}, so \
                  the store executed none of those.",
-                last.sent?.time()
+                self.facts.time(last.sent?)
             ),
         };
         Some(format!("{fate}{}", self.reaction(last)))
@@ -113,11 +113,11 @@ impl<'a> Story<'a> {
         let caller = record.caller.noun();
 
         let reaction = match (record.end, self.facts.abandoned_at(record)) {
-            (Some((at, Ending::Failed)), _) => format!("got an error at {:?}", at.time()),
+            (Some((at, Ending::Failed)), _) => format!("got an error at {:?}", self.facts.time(at)),
             (_, Some(at)) => format!(
                 "stopped waiting for the response to its {} at {:?}",
                 self.facts.name(record),
-                at.time()
+                self.facts.time(at)
             ),
             (Some((_, Ending::Killed)), _) => {
                 return " Its process ended before a response came.".to_owned();

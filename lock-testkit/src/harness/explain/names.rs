@@ -1,12 +1,9 @@
 //! How a summary refers to accesses, requests and keys.
 
-use std::{fmt::Debug, path::Path};
+use std::path::Path;
 
 use super::facts::Facts;
-use crate::{
-    escape::escape_controls,
-    harness::sim::{AccessRecord, KeyList, quote_name},
-};
+use crate::harness::sim::{AccessRecord, KeyList, quote_name};
 
 impl Facts<'_> {
     /// The name of an access, with its source line if the name alone is ambiguous.
@@ -41,11 +38,6 @@ impl Facts<'_> {
 /// Whether two accesses have the same name and statement, even if on different source lines.
 pub(super) fn are_alike(one: &AccessRecord, other: &AccessRecord) -> bool {
     one.name == other.name && one.origin.content == other.origin.content
-}
-
-/// A request to the service, in backticks.
-pub(super) fn quote_request(request: &impl Debug) -> String {
-    format!("`{}`", escape_controls(&format!("{request:?}")))
 }
 
 /// The keys of these leases or calls, each list once.

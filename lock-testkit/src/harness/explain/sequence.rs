@@ -7,11 +7,11 @@ use std::{collections::BTreeSet, fmt::Debug};
 use super::{
     facts::{Access, Facts},
     involved::Involved,
-    names::{counted, quote_request},
+    names::counted,
 };
 use crate::harness::{
     Called,
-    sim::{AccessRecord, Caller, Ending, quote_name},
+    sim::{AccessRecord, Caller, Ending, quote_debug, quote_name},
 };
 
 /// How many lines the list has, and how many entries a line, unless the failure involves more.
@@ -107,7 +107,7 @@ fn heading<Op: Debug, Out>(
     match record.caller {
         Caller::Request(index) if index < calls.len() => {
             let number = calls[..=index].iter().filter(|call| call.client == record.client).count();
-            heading += &format!(", request {number} ({})", quote_request(&calls[index].op));
+            heading += &format!(", request {number} ({})", quote_debug(&calls[index].op));
         }
         Caller::Task(number) => heading += &format!(", task {number}"),
         Caller::Request(_) | Caller::Other => {}

@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use leasehold::LockKey;
 
-use super::{Story, between, facts::Lease};
+use super::{
+    Story, between,
+    facts::{Facts, Lease},
+};
 use crate::harness::{Called, sim::Caller};
 
 /// How many keys are named.
@@ -34,7 +37,7 @@ impl Story<'_> {
             Caller::Other => lease.was_lost(),
         });
         vacancies.sort_by_key(|vacancy| !vacancy.lease.was_lost());
-        describe_all(&vacancies)
+        describe_all(&self.facts, &vacancies)
     }
 
     /// For other failures: the keys that a task lost, and then did without for at least a TTL.
@@ -46,7 +49,7 @@ impl Story<'_> {
                 && lease.caller.is_task()
                 && self.time_since(lease) >= lease.ttl
         });
-        describe_all(&vacancies)
+        describe_all(&self.facts, &vacancies)
     }
 
     /// How long the run went on after a lease had ended, both on the server and for its client.
@@ -82,8 +85,9 @@ impl Story<'_> {
     }
 }
 
-fn describe_all(vacancies: &[Vacancy<'_>]) -> Option<String> {
-    let mut lines: Vec<_> = vacancies.iter().take(MOST).filter_map(describe).collect();
+fn describe_all(facts: &Facts<'_>, vacancies: &[Vacancy<'_>]) -> Option<String> {
+    let listed = vacancies.iter().take(MOST);
+    let mut lines: Vec<_> = listed.filter_map(|vacancy| describe(facts, vacancy)).collect();
     if vacancies.len() > MOST {
         lines.push(format!("In all, {} such keys have no holder or waiter.", vacancies.len()));
     }
@@ -93,7 +97,10 @@ fn describe_all(vacancies: &[Vacancy<'_>]) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
-fn describe(&Vacancy { key, lease, is_forsaken }: &Vacancy<'_>) -> Option<String> {
+fn describe(
+    facts: &Facts<'_>,
+    &Vacancy { key, lease, is_forsaken }: &Vacancy<'_>,
+) -> Option<String> {
     let (at, how, _) = lease.over?;
     let client = lease.client;
 
@@ -102,7 +109,7 @@ fn describe(&Vacancy { key, lease, is_forsaken }: &Vacancy<'_>) -> Option<String
          waiting for it.",
         key.as_str(),
         lease.noun(),
-        at.time(),
+        facts.time(at),
     );
     if is_forsaken && !lease.is_detached() {
         words += &format!(" Client {client} kept running, but never requested it again.");

@@ -10,7 +10,10 @@ use crate::harness::{
     explain::{Marks, Summary},
     faults::{describe, describes_traffic},
     repeats::Line,
-    sim::{CallOutcome, Content, FaultNote, Holdings, Operation, Origin, Run, Step, quote_name},
+    sim::{
+        CallOutcome, Content, FaultNote, Holdings, Operation, Origin, Rounding, Run, Step,
+        describe_validity, quote_name,
+    },
 };
 
 pub(super) struct Table {
@@ -51,7 +54,7 @@ pub(super) struct Row {
     /// The line of code, if it is an access.
     pub(super) source: Option<String>,
     /// How often the step was repeated, and when last.
-    pub(super) repeats: Option<(usize, u64)>,
+    pub(super) repeats: Option<(usize, Duration)>,
     /// The leases that an access relies on, or the one that the server grants or ends.
     pub(super) about: Vec<u32>,
     /// The lease that the server grants.
@@ -91,8 +94,13 @@ impl Row {
 }
 
 impl Table {
-    pub(super) fn of(run: &Run, summary: &Summary, lines: &[Line<'_>]) -> Self {
-        let mut builder = Builder::new(run, summary, lines);
+    pub(super) fn of(
+        run: &Run,
+        summary: &Summary,
+        rounding: &Rounding,
+        lines: &[Line<'_>],
+    ) -> Self {
+        let mut builder = Builder::new(run, summary, rounding, lines);
         let mut rows = Vec::<Row>::new();
         let mut row_of_line = BTreeMap::new();
 
@@ -103,7 +111,8 @@ impl Table {
             let at_ns = line.at.at_ns;
             match line.repeats.and_then(|first| rows.get_mut(*row_of_line.get(&first)?)) {
                 Some(Row { repeats, .. }) => {
-                    *repeats = Some((repeats.map_or(1, |(count, _)| count + 1), at_ns));
+                    *repeats =
+                        Some((repeats.map_or(1, |(count, _)| count + 1), rounding.instant(at_ns)));
                 }
                 None => {
                     row_of_line.insert(index, rows.len());
@@ -123,6 +132,7 @@ impl Table {
 struct Builder<'a> {
     run: &'a Run,
     summary: &'a Summary,
+    rounding: &'a Rounding,
     marks: Marks<'a>,
     clients: BTreeSet<u32>,
     /// Whether an access may have changed the data after its lease had ended.
@@ -137,7 +147,7 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
-    fn new(run: &'a Run, summary: &'a Summary, lines: &[Line<'_>]) -> Self {
+    fn new(run: &'a Run, summary: &'a Summary, rounding: &'a Rounding, lines: &[Line<'_>]) -> Self {
         // A client that does nothing has no column.
         let active = lines.iter().filter_map(|line| match line.step {
             Step::Log { client, .. } | Step::Sends { client, .. } => Some(*client),
@@ -155,6 +165,7 @@ impl<'a> Builder<'a> {
         Self {
             run,
             summary,
+            rounding,
             marks: Marks::of(run),
             clients: active.chain(run.faults.iter().filter_map(|note| note.client)).collect(),
             has_late_write: lines.iter().any(is_late_write),
@@ -200,8 +211,7 @@ impl<'a> Builder<'a> {
             ),
             Step::Ended { lease, how } => (lease, Column::Server, format!("lease {lease} {how}")),
             Step::LeaseConfirmed { client, lease, until_ns } => {
-                let until = Duration::from_nanos(*until_ns);
-                let words = format!("considers lease {lease} valid until {until:?}");
+                let words = describe_validity(*lease, self.rounding.instant(*until_ns));
                 (lease, Column::Client(*client), words)
             }
             Step::Unconfirmed { client, lease } => {

@@ -1,12 +1,11 @@
 //! Writes the table of a run as HTML.
 
-use std::time::Duration;
-
 use super::{
     focus::Section,
+    inline,
     rows::{Cell, Column, Row, Table, Tone},
 };
-use crate::history::report::escape;
+use crate::{harness::sim::Rounding, history::report::escape};
 
 /// How many colours there are for leases. They repeat after that.
 const COLOURS: u32 = 6;
@@ -16,7 +15,7 @@ const LEGEND: &str = "<p>Each lease has a stripe, which shows how long the serve
     down. Red marks a panic, or an access without a valid lease that may have done harm. \
     The other accesses that the summary is about are bold. The data is shown when it changes.</p>";
 
-pub(super) fn html(table: &Table, sections: &[Section<'_>]) -> String {
+pub(super) fn html(table: &Table, sections: &[Section<'_>], rounding: &Rounding) -> String {
     let clients = table.clients.iter().map(|client| Column::Client(*client));
     let columns: Vec<_> = [Column::Server].into_iter().chain(clients).collect();
     let mut stripes = vec![Stripes::default(); columns.len()];
@@ -27,7 +26,8 @@ pub(super) fn html(table: &Table, sections: &[Section<'_>]) -> String {
         let mut previous_ns = None;
         for row in section.rows {
             let is_new_instant = previous_ns.replace(row.at_ns) != Some(row.at_ns);
-            body += &row_html(row, is_new_instant, &columns, &mut stripes);
+            let time = is_new_instant.then(|| format!("{:?}", rounding.instant(row.at_ns)));
+            body += &row_html(row, &time.unwrap_or_default(), &columns, &mut stripes);
         }
         body += "</tbody>\n";
     }
@@ -58,9 +58,8 @@ fn opening(section: &Section<'_>, columns: usize) -> String {
     )
 }
 
-fn row_html(row: &Row, has_time: bool, columns: &[Column], stripes: &mut [Stripes]) -> String {
-    let time = has_time.then(|| format!("{:?}", Duration::from_nanos(row.at_ns)));
-    let mut html = format!("<tr id=\"{}\"><th>{}</th>", row.id(), time.unwrap_or_default());
+fn row_html(row: &Row, time: &str, columns: &[Column], stripes: &mut [Stripes]) -> String {
+    let mut html = format!("<tr id=\"{}\"><th>{time}</th>", row.id());
 
     for ((column, cell), stripes) in columns.iter().zip(&row.cells).zip(stripes) {
         html += &cell_html(row, *column, cell.is_struck, &stripes.draw(cell));
@@ -79,11 +78,11 @@ fn cell_html(row: &Row, column: Column, is_struck: bool, stripes: &str) -> Strin
 
     let mut html = format!("<td class=\"{}\">{stripes}", classes.join(" "));
     if is_here {
-        let repeats = row.repeats.map(|(count, last_ns)| {
+        let repeats = row.repeats.map(|(count, last)| {
             let times = if count == 1 { "once".to_owned() } else { format!("{count} times") };
-            format!("repeated {times}, until {:.1?}", Duration::from_nanos(last_ns))
+            format!("repeated {times}, until {last:?}")
         });
-        html += &escape(&row.words);
+        html += &inline(&row.words);
         for note in row.source.iter().chain(&repeats) {
             html += &format!("<small>{}</small>", escape(note));
         }

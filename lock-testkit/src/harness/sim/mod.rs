@@ -25,10 +25,12 @@ pub use node::Node;
 pub(crate) use outcome::accesses::{AccessRecord, Caller, Ending, Tick};
 pub use outcome::coverage::Coverage;
 pub(crate) use outcome::holdings::Holdings;
+pub(crate) use outcome::rounding::{Rounding, round_span};
 pub(crate) use outcome::summary::{CallOutcome, RequestSummary};
 pub use outcome::trace::Trace;
 pub(crate) use outcome::trace::{
-    CallSite, Content, Ended, KeyList, Origin, Parting, Step, quote_name,
+    CallSite, Content, Ended, KeyList, Origin, Parting, Step, describe_validity, quote_debug,
+    quote_name,
 };
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
 pub(crate) use plan::{Action, Change, Leg, Operation, Point, Span, Trigger, Who, lines};

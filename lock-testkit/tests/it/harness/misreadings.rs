@@ -218,6 +218,24 @@ fn common_key_is_advised_only_if_nothing_else_explains_the_failure() {
 }
 
 #[test]
+fn clients_that_write_under_one_key_get_no_advice_about_keys() {
+    let harness = harness(|service| async move {
+        let own = service.locker.acquire(format!("draft{}", service.node.number())).await.ok()?;
+        service.read(None).await?;
+        sleep(SECOND * 2).await;
+
+        let log = service.locker.acquire("log").await.ok()?;
+        service.try_append("write").await;
+        drop((log, own));
+        Some(())
+    });
+
+    let summary = summary_of(&harness, "start client 2 at 1s", 2);
+    assert_says(&summary, &["Every access reached the store while its client held a valid lease."]);
+    assert_lacks(&summary, &["they must lock the same key"]);
+}
+
+#[test]
 fn lease_of_another_task_is_not_called_the_requests_own() {
     let writing_after = |delay| {
         harness_with_startup(hold_other_key, move |service| async move {

@@ -100,10 +100,10 @@ fn report_and_html_show_late_access_with_server_leases() {
 
     let page = failure.html();
     let steps = [
-        "<p id=\"story\">Client ",
+        "<div id=\"story\"><p>Client ",
         "<th>lock server</th><th>client 2</th><th>client 3</th><th>store</th>",
         ">grants lease 2 on &quot;stock&quot; to client ",
-        "<td class=\"wrong\">`write` for client ",
+        "<td class=\"wrong\"><code>write</code> for client ",
         " has ended<small>",
         " left<small>",
     ];

@@ -6,6 +6,7 @@ use leasehold::{LockKey, Mode};
 
 use super::{
     accesses::{AccessRecord, Caller, Tick},
+    rounding::round_span,
     summary::{CallOutcome, RequestSummary},
 };
 use crate::{
@@ -256,9 +257,23 @@ impl fmt::Display for KeyList {
     }
 }
 
-/// Formats the name of an access or point for a report.
+/// Puts a name in backticks. As in Markdown, the fence is longer than any series of
+/// backticks in the text.
 pub(crate) fn quote_name(name: &str) -> String {
-    format!("`{}`", escape_controls(name))
+    let name = escape_controls(name);
+    let longest = name.split(|letter| letter != '`').map(str::len).max().unwrap_or(0);
+    let fence = "`".repeat(longest + 1);
+    if longest == 0 { format!("`{name}`") } else { format!("{fence} {name} {fence}") }
+}
+
+/// Puts a request or its result in backticks.
+pub(crate) fn quote_debug(value: &impl fmt::Debug) -> String {
+    quote_name(&format!("{value:?}"))
+}
+
+/// What a client learns from a grant or a renewal.
+pub(crate) fn describe_validity(lease: u32, until: Duration) -> String {
+    format!("considers lease {lease} valid until {until:?}")
 }
 
 impl Trace {
@@ -368,7 +383,7 @@ impl fmt::Display for Step {
                 if ahead.is_zero() || *life > 0 {
                     Ok(())
                 } else {
-                    write!(f, ", with its clock {ahead:?} ahead")
+                    write!(f, ", with its clock {:?} ahead", round_span(*ahead))
                 }
             }
             Self::Finishes { client } => write!(f, "client {client}'s main task ends"),
@@ -406,7 +421,7 @@ impl fmt::Display for Step {
             Self::Ended { lease, how } => write!(f, "lease {lease} {how}"),
             Self::LeaseConfirmed { client, lease, until_ns } => {
                 let until = Duration::from_nanos(*until_ns);
-                write!(f, "client {client} considers lease {lease} valid until {until:?}")
+                write!(f, "client {client} {}", describe_validity(*lease, until))
             }
             Self::Unconfirmed { client, lease } => {
                 write!(f, "client {client} is told that lease {lease} is unconfirmed")

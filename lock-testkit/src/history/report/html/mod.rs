@@ -55,6 +55,8 @@ pub fn html(history: &History, report: &Report, faults: &[FaultBand]) -> String 
 /// What the harness knows about a run beyond its history.
 #[derive(Default)]
 pub(crate) struct Annotations {
+    /// HTML that replaces the heading.
+    pub(crate) headline: Option<String>,
     /// Its account of the failure, as HTML that is already escaped.
     pub(crate) story: Option<String>,
     pub(crate) leases: Vec<KnownLease>,
@@ -72,7 +74,7 @@ pub(crate) fn annotated_html(
         "style" => STYLE.to_owned(),
         "scripts" => SCRIPTS.join("\n"),
         "word" => escape(report.word),
-        "headline" => escape(&headline(report)),
+        "headline" => annotations.headline.clone().unwrap_or_else(|| escape(&headline(report))),
         "story" => annotations.story.as_deref().map_or_else(String::new, story),
         "report" => escape(&text_report(report)),
         "data" => json(&data),

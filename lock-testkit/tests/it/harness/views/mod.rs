@@ -7,7 +7,10 @@
 mod record;
 mod service;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
 
 use serde_json::Value;
 
@@ -76,6 +79,33 @@ fn numbers_after(word: &str, text: &str) -> Leases {
     text.split(word).skip(1).filter(starts_with_digit).map(|part| numbers(part)[0]).collect()
 }
 
+/// A line of the complete trace or of the report's.
+struct TraceLine<'a> {
+    at_ns: u64,
+    words: &'a str,
+    /// The deadline of a lease, which follows the words.
+    until_ns: Option<u64>,
+}
+
+impl<'a> TraceLine<'a> {
+    fn parse(line: &'a str) -> Self {
+        let (time, words) = line.split_once(' ').unwrap();
+        let (words, until_ns) = match words.split_once(" valid until ") {
+            Some((words, until)) => (words, Some(nanos(until))),
+            None => (words, None),
+        };
+        Self { at_ns: nanos(time), words, until_ns }
+    }
+
+    /// Whether this line is `exact`, with its times rounded down by less than a millisecond.
+    fn is_rounded_from(&self, exact: &Self) -> bool {
+        let is_near = |shown_ns, exact_ns| (shown_ns..shown_ns + 1_000_000).contains(&exact_ns);
+        exact.words.starts_with(self.words)
+            && is_near(self.at_ns, exact.at_ns)
+            && is_near(self.until_ns.unwrap_or(0), exact.until_ns.unwrap_or(0))
+    }
+}
+
 impl Views {
     fn executed(&self) -> impl Iterator<Item = (&Access, &Note)> {
         self.record.accesses.iter().zip(&self.notes.executed)
@@ -116,28 +146,33 @@ impl Views {
     }
 
     /// The report's trace has only true lines, every write, and each write's current deadline.
+    /// Its rounded times are in the order of the exact ones.
     fn check_folded_trace(&self, trace: &str) -> Result<(), String> {
         let (_, rest) = self.text.split_once("what happened:\n").unwrap();
         let lines = rest.lines().take_while(|line| !line.is_empty()).map(str::trim_start);
 
-        let mut complete = trace.lines();
+        let mut complete = trace.lines().map(TraceLine::parse);
+        let mut previous = (0, 0);
         let mut deadlines = BTreeMap::new();
         let mut writes = self.writes().peekable();
         for line in lines.filter(|line| !line.starts_with('…') && !line.contains("traffic: ")) {
             let line = line.split(" (lock-testkit").next().unwrap();
-            ensure(complete.any(|step| step.starts_with(line)), || format!("{line} is made up"))?;
+            let shown = TraceLine::parse(line);
+            let exact = complete.find(|exact| shown.is_rounded_from(exact));
+            let exact = exact.ok_or_else(|| format!("{line} is made up"))?;
 
-            if let Some((start, until)) = line.split_once(" valid until ") {
-                deadlines
-                    .extend(numbers_after("lease ", start).first().map(|n| (*n, nanos(until))));
-            }
+            let (shown_ns, exact_ns) = mem::replace(&mut previous, (shown.at_ns, exact.at_ns));
+            let keeps_order = shown.at_ns.cmp(&shown_ns) == exact.at_ns.cmp(&exact_ns);
+            ensure(keeps_order, || format!("the time of {line} hides the order"))?;
+
+            deadlines.extend(numbers_after("lease ", shown.words).pop_first().zip(shown.until_ns));
             let is_here = |(write, _): &(&Access, _)| {
                 line.ends_with(&format!("{}: {}", write.words, write.writes))
             };
-            if let Some((write, note)) = writes.next_if(is_here) {
+            if let Some((_, note)) = writes.next_if(is_here) {
                 let valid = self.record.leases_of(&note.valid);
                 let is_in_time =
-                    valid.iter().all(|lease| deadlines.get(lease) > Some(&write.at_ns));
+                    valid.iter().all(|lease| deadlines.get(lease) > Some(&shown.at_ns));
                 ensure(is_in_time, || format!("{line} seems to be past its deadline"))?;
             }
         }
@@ -181,8 +216,9 @@ impl Views {
         let clients = numbers_after("<th>client ", heading);
 
         for (write, note) in self.writes() {
-            let words = write.words.strip_prefix("store executes ").unwrap();
-            let cell = format!(">{words}: {}<small>", write.writes);
+            let words = write.words.strip_prefix("store executes `").unwrap();
+            let words = words.replacen('`', "</code>", 1);
+            let cell = format!("<code>{words}: {}<small>", write.writes);
             let row = self.page.lines().find(|row| row.starts_with("<tr") && row.contains(&cell));
             let row = row.ok_or_else(|| format!("{cell} has no row"))?;
 
