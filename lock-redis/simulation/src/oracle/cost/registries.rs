@@ -1,10 +1,10 @@
-//! Checks that each server has one registry, which lists only processes that may hold leases.
+//! Checks that a registry lists only processes that may hold leases.
 
 use std::time::Duration;
 
-use super::{facts::Facts, manifests::SETTLE_TIME, observations::Heartbeat};
 use crate::{
     client_log::Acquisition,
+    oracle::{facts::Facts, observations::Heartbeat, safety::manifests::SETTLE_TIME},
     setup::Setup,
     workload_config::{Role, WorkloadConfig},
 };
@@ -12,16 +12,6 @@ use crate::{
 /// How long an entry can outlast a quarantine. Its process takes up to 1 s to notice the end, and
 /// only its next periodic heartbeat, 3 s later, removes the entry.
 const REMOVAL_TIME: Duration = Duration::from_secs(4);
-
-/// All processes of a server must use the same registry. Otherwise each registry would open without
-/// waiting for the absent holders of the other.
-pub(super) fn split(facts: &Facts<'_>) -> Option<String> {
-    let at = facts.observed.registry_changes.iter().find(|&&at| {
-        let from = at.saturating_sub(SETTLE_TIME);
-        !facts.faults.overlaps(from, at) && facts.are_servers_serving(from, at)
-    })?;
-    Some(format!("a server has two registries: at {at:?}"))
-}
 
 /// An idle process must leave a standalone server's registry, or a restart would wait for it.
 pub(super) fn needless_entry(facts: &Facts<'_>, workload: &WorkloadConfig) -> Option<String> {

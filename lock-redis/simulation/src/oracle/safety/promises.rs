@@ -5,9 +5,10 @@
 
 use std::{fmt, ops::AddAssign, time::Duration};
 
-use super::{facts::Facts, manifests::MAX_PREPUBLISHED_TTL, observations::Outage};
+use super::manifests::MAX_PREPUBLISHED_TTL;
 use crate::{
     client_log::{Acquisition, Overlap, Process, Time},
+    oracle::{facts::Facts, observations::Outage},
     setup::Setup,
 };
 
@@ -122,7 +123,7 @@ pub(crate) struct PromiseCoverage {
 }
 
 impl PromiseCoverage {
-    pub(super) fn count(facts: &Facts<'_>) -> Self {
+    pub(in crate::oracle) fn count(facts: &Facts<'_>) -> Self {
         let mut total = Self::default();
         for (index, (acquisition, lease)) in facts.leases().enumerate() {
             let Some(end) = acquisition.acquired.and(acquisition.end) else { continue };

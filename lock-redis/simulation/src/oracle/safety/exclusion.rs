@@ -1,16 +1,17 @@
-//! Safety rules: each violation could give one lock to two holders, or hide that from them.
+//! Rules for mutual exclusion: each violation could give one lock to two holders, or hide that
+//! from them.
 
 use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::{
-    facts::{CATCH_UP_TIME, COPY_TIME, Facts, QUARANTINE_MARGIN},
-    manifests::is_listed,
-    observations::{Heartbeat, Outage, OutageKind, Renewal},
-};
+use super::manifests::is_listed;
 use crate::{
     client_log::{Acquired, Acquisition, End, Process, ReleaseResponse, Time},
+    oracle::{
+        facts::{CATCH_UP_TIME, COPY_TIME, Facts, QUARANTINE_MARGIN},
+        observations::{Heartbeat, Outage, OutageKind, Renewal},
+    },
     setup::Setup,
     theme::Theme,
 };

@@ -1,19 +1,19 @@
 //! Checks that responses are truthful as long as the servers keep their data.
 
-use super::{
-    facts::{CATCH_UP_TIME, COPY_TIME, Facts, QUARANTINE_MARGIN},
-    observations::Outage,
-};
 use crate::{
     client_log::{Acquisition, Time},
     expectation::{Excuse, UnexpectedResponse},
+    oracle::{
+        facts::{CATCH_UP_TIME, COPY_TIME, Facts, QUARANTINE_MARGIN},
+        observations::Outage,
+    },
     setup::Setup,
 };
 
 impl Facts<'_> {
     /// Whether this interval had no outage or migration, and no process can still have been
     /// recovering from an earlier one.
-    pub(super) fn keeps_data(&self, from: Time, to: Time) -> bool {
+    pub(in crate::oracle) fn keeps_data(&self, from: Time, to: Time) -> bool {
         self.are_servers_stable(from.saturating_sub(QUARANTINE_MARGIN), to)
             && !self.observed.old_primaries.overlaps(from, to)
     }

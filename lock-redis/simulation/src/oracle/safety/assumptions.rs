@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use super::{
-    facts::{CONFIRMATION_WINDOW, COPY_TIME, Facts},
-    manifests::MAX_PREPUBLISHED_TTL,
-    observations::{LeaseObservations, Outage, OutageKind},
-};
+use super::manifests::MAX_PREPUBLISHED_TTL;
 use crate::{
     client_log::{Acquisition, Process, Revocation, Time},
+    oracle::{
+        facts::{CONFIRMATION_WINDOW, COPY_TIME, Facts},
+        observations::{LeaseObservations, Outage, OutageKind},
+    },
     setup::Setup,
     theme::Theme,
 };

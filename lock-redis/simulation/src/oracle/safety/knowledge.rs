@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
-use super::{
-    facts::{COPY_TIME, Facts},
-    observations::{Heartbeat, Outage},
+use crate::{
+    client_log::{Acquisition, Process, Time},
+    oracle::{
+        facts::{COPY_TIME, Facts},
+        observations::{Heartbeat, Outage},
+    },
 };
-use crate::client_log::{Acquisition, Process, Time};
 
 /// A process that is silent for longer than this can't rely on its registration any more.
 const REGISTRATION_MARGIN: Duration = Duration::from_secs(5);

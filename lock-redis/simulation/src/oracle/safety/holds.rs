@@ -1,15 +1,15 @@
 //! Checks that a key stays locked for its minimum hold, even if nobody else requests it.
 
-use super::{facts::Facts, monitor::Inspection};
 use crate::{
     client_log::{Acquisition, Time},
+    oracle::{facts::Facts, monitor::Inspection},
     setup::Setup,
     theme::Theme,
 };
 
 impl Inspection<'_> {
     /// Records when an open server first lacks a lease that had a minimum hold.
-    pub(super) fn record_holds(&mut self) {
+    pub(in crate::oracle) fn record_holds(&mut self) {
         for (index, acquisition) in self.log.acquisitions.iter().enumerate() {
             let Acquisition { key, options, acquired, .. } = *acquisition;
             let applies = acquired.is_some()

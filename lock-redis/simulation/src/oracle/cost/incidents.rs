@@ -4,16 +4,18 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use leasehold::Loss;
 
-use super::{
-    absence::CONTACT_LOSS_LIMIT,
-    facts::Facts,
-    guards::{expires_after_a_partition, renewal_time_after_a_partition},
-    manifests::MAX_PREPUBLISHED_TTL,
-    observations::{ClientEvent, ConnectionCount, SweepCommand},
-};
 use crate::{
     client_log::{Acquisition, Time, millis},
     incident::{Incident, Kind, LockAttempt, REPLICA_LAG, Replica, shard_of},
+    oracle::{
+        facts::Facts,
+        observations::{ClientEvent, ConnectionCount, SweepCommand},
+        safety::{
+            absence::CONTACT_LOSS_LIMIT,
+            guards::{expires_after_a_partition, renewal_time_after_a_partition},
+            manifests::MAX_PREPUBLISHED_TTL,
+        },
+    },
     setup::Setup,
 };
 

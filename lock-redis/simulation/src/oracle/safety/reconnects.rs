@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use super::{
-    facts::{COPY_TIME, Facts},
-    observations::{Outage, OutageKind},
-};
 use crate::{
     client_log::{Acquisition, Lifetime, Process, Time},
+    oracle::{
+        facts::{COPY_TIME, Facts},
+        observations::{Outage, OutageKind},
+    },
     setup::Setup,
 };
 

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::{
-    facts::{CATCH_UP_TIME, Facts},
-    monitor::Inspection,
-};
 use crate::{
     client_log::{Acquisition, Time},
+    oracle::{
+        facts::{CATCH_UP_TIME, Facts},
+        monitor::Inspection,
+    },
     setup::Setup,
     theme::Theme,
 };
@@ -23,7 +23,7 @@ const RENEWAL_TIME: Duration = Duration::from_secs(5);
 
 impl Inspection<'_> {
     /// Records the current state of every guard.
-    pub(super) fn record_guards(&mut self) {
+    pub(in crate::oracle) fn record_guards(&mut self) {
         for (index, guard) in &self.log.held {
             let key = self.log.acquisitions[*index].key;
             let is_free = |server| {
@@ -131,12 +131,12 @@ pub(super) fn skips_renewal_retry(facts: &Facts<'_>, index: usize) -> Option<Tim
 /// How long a renewal may take after a partition with Sentinel or Cluster. Reconnecting can take
 /// 1 s, and confirming the primary 4 s. A renewal that fails just before then is retried after a
 /// twelfth of the TTL.
-pub(super) fn renewal_time_after_a_partition(ttl: Duration) -> Duration {
+pub(in crate::oracle) fn renewal_time_after_a_partition(ttl: Duration) -> Duration {
     RENEWAL_TIME + ttl / 12
 }
 
 /// Whether a lease expired before its holder had to renew it after a partition.
-pub(super) fn expires_after_a_partition(facts: &Facts<'_>, index: usize) -> bool {
+pub(in crate::oracle) fn expires_after_a_partition(facts: &Facts<'_>, index: usize) -> bool {
     let Acquisition { options, process, end, .. } = facts.log.acquisitions[index];
     let at = facts.observed.leases[index].last_valid;
     let from = at.saturating_sub(renewal_time_after_a_partition(options.ttl));

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::{
-    facts::{CONFIRMATION_WINDOW, Facts},
-    observations::{Heartbeat, Mention},
-};
 use crate::{
     client_log::{Acquisition, Time},
+    oracle::{
+        facts::{CONFIRMATION_WINDOW, Facts},
+        observations::{Heartbeat, Mention},
+    },
     setup::Setup,
 };
 

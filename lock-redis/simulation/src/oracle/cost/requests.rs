@@ -1,59 +1,21 @@
-//! Checks that requests are served in FIFO order, by their deadline, and with their TTL.
+//! Checks that requests are served by their deadline, and as soon as their key has room.
 
 use std::time::Duration;
 
-use super::{
-    facts::Facts,
-    latency::{POLL_INTERVAL, may_get_no_message},
-};
+use super::latency::{POLL_INTERVAL, may_get_no_message};
 use crate::{
     client_log::{Acquisition, End, EndReason, SEMAPHORE_LIMIT, Time},
+    oracle::{facts::Facts, safety::requests::QUEUEING_TIME},
     share::Share,
     theme::Theme,
 };
 
-/// How long a request may take to join the queue.
-pub(super) const QUEUEING_TIME: Duration = Duration::from_millis(300);
 /// Twice the default `op_timeout`: for the last call of a wait, and to identify the contended key.
 const FINAL_CALLS_TIME: Duration = Duration::from_secs(2);
 /// For how long a first call may wait for its backend to connect.
 const CONNECT_ALLOWANCE: Duration = Duration::from_secs(7);
 /// The shortest TTL whose renewal survives two silent connections in a row.
 const ROBUST_TTL: Duration = Duration::from_secs(5);
-
-/// The other requests' acquisitions of the same key, each with the time of its first grant.
-fn rivals<'a>(facts: &'a Facts<'_>, index: usize) -> impl Iterator<Item = (&'a Acquisition, Time)> {
-    let own = &facts.log.acquisitions[index];
-    facts
-        .leases()
-        .filter(move |(other, _)| other.key == own.key && other.request != own.request)
-        .filter_map(|(acquisition, lease)| Some((acquisition, lease.grants.first()?.at)))
-}
-
-/// A later request must not be granted before one that is already queued.
-pub(super) fn is_overtaken(facts: &Facts<'_>, index: usize) -> Option<Time> {
-    let Acquisition { options, requested_at, end, .. } = facts.log.acquisitions[index];
-    let granted = facts.observed.leases[index].grants.first().map(|grant| grant.at);
-    let until =
-        granted.unwrap_or(end?.at.min(requested_at + options.wait).saturating_sub(QUEUEING_TIME));
-    if facts.deployment.is_simple()
-        || !options.expects_free_key
-        || until < requested_at + QUEUEING_TIME
-    {
-        return None;
-    }
-
-    let mut later = rivals(facts, index).filter(|(other, _)| {
-        other.requested_at > requested_at + QUEUEING_TIME && !other.options.resumes
-    });
-    later.find(|(_, at)| *at < until && facts.is_fault_free(requested_at, *at)).map(|(_, at)| at)
-}
-
-/// A waiter's id must map to its position, or it could not leave the queue and would join it twice.
-pub(super) fn is_misplaced(facts: &Facts<'_>, index: usize) -> Option<Time> {
-    let at = facts.observed.leases[index].misplaced?;
-    (!facts.has_key_moved(index, at)).then_some(at)
-}
 
 /// A wait must end soon after its deadline, whatever the servers and the network do.
 pub(super) fn outlasts_its_deadline(facts: &Facts<'_>, index: usize) -> Option<Time> {
@@ -146,12 +108,6 @@ pub(super) fn is_blocked_without_cause(facts: &Facts<'_>, index: usize) -> Optio
         && is_before_all_faults(facts, requested_at, at)
         && facts.log.siblings(request).all(|sibling| has_room(facts, sibling, from, at));
     (fits && !facts.may_be_revoked(index, at)).then_some(at)
-}
-
-/// A lease must not exceed its TTL, or a crashed holder's key would stay locked for too long.
-pub(super) fn outlasts_its_ttl(facts: &Facts<'_>, index: usize) -> Option<Time> {
-    let at = facts.observed.leases[index].too_long?;
-    facts.is_fault_free(facts.log.acquisitions[index].requested_at, at).then_some(at)
 }
 
 /// A lease must survive silent connections, since a new connection works immediately.

@@ -11,13 +11,13 @@ use std::{
 
 use leasehold::Loss;
 
-use super::{
-    claims::{self, Published},
-    facts::Facts,
-    monitor::Inspection,
-};
 use crate::{
     client_log::{Acquisition, Time},
+    oracle::{
+        claims::{self, Published},
+        facts::Facts,
+        monitor::Inspection,
+    },
     setup::Setup,
 };
 
@@ -26,9 +26,9 @@ const MANIFEST_DEADLINE: Duration = Duration::from_millis(450);
 /// How long a release or revocation may take to be published.
 const REMOVAL_DEADLINE: Duration = Duration::from_secs(1);
 /// A lease with a longer TTL is published before its caller receives it.
-pub(super) const MAX_PREPUBLISHED_TTL: Duration = Duration::from_secs(60);
+pub(in crate::oracle) const MAX_PREPUBLISHED_TTL: Duration = Duration::from_secs(60);
 /// How long after any fault a manifest may be out of date.
-pub(super) const SETTLE_TIME: Duration = Duration::from_secs(7);
+pub(in crate::oracle) const SETTLE_TIME: Duration = Duration::from_secs(7);
 
 impl<'a> Inspection<'a> {
     /// The suffixes of the registries in use on a server. An abandoned registry keeps its last
@@ -50,7 +50,7 @@ impl<'a> Inspection<'a> {
             .collect()
     }
 
-    pub(super) fn check_manifests(&mut self) {
+    pub(in crate::oracle) fn check_manifests(&mut self) {
         for server in self.state.open.clone() {
             let published = self.published(server);
             self.record_unpublished(server, &published);
@@ -129,7 +129,7 @@ impl<'a> Inspection<'a> {
     }
 
     /// Checks that the manifest on this server does not list a downgraded lease as exclusive.
-    pub(super) fn check_downgrade(&mut self, server: usize, index: usize) {
+    pub(in crate::oracle) fn check_downgrade(&mut self, server: usize, index: usize) {
         let lease = &self.state.observed.leases[index];
         let is_listed_as_exclusive = || {
             self.published(server)

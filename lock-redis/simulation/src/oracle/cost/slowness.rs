@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::facts::Facts;
 use crate::{
     client_log::{Acquisition, DEFAULT_WAIT, End, EndReason, Time},
+    oracle::facts::Facts,
     setup::Setup,
     theme::Theme,
 };

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use super::{
-    facts::{Facts, QUARANTINE_MARGIN},
-    observations::{OutageKind, Quarantine},
-    quarantines::{cause, is_measurable},
-};
+use super::quarantines::{cause, is_measurable};
 use crate::{
     client_log::{Acquisition, Time},
+    oracle::{
+        facts::{Facts, QUARANTINE_MARGIN},
+        observations::{OutageKind, Quarantine},
+    },
     setup::Setup,
 };
 
@@ -21,7 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const SENTINEL_WAIT: Duration = Duration::from_secs(4);
 
 /// How long a holder that is out of contact may rely on an unpublished lease.
-pub(super) const CONTACT_LOSS_LIMIT: Duration = Duration::from_secs(4);
+pub(in crate::oracle) const CONTACT_LOSS_LIMIT: Duration = Duration::from_secs(4);
 
 /// A process timestamps its reports by its own clock, and one round trip late.
 const TOLERANCE: Duration = Duration::from_millis(250);

@@ -4,9 +4,9 @@ use std::{ops::Range, time::Duration};
 
 use leasehold_testkit::harness::Run;
 
-use super::facts::Facts;
 use crate::{
     client_log::{Lifetime, Process, Time},
+    oracle::facts::Facts,
     setup::Setup,
 };
 

@@ -7,10 +7,10 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use leasehold_testkit::__internal::{Bytes, StoredLease};
 
-use super::{facts::Facts, monitor::Inspection, observations::Mark};
 use crate::{
     client_log::Time,
     jobs::{JobRun, Period, TTL},
+    oracle::{facts::Facts, monitor::Inspection, observations::Mark},
     theme::Theme,
 };
 
@@ -19,7 +19,12 @@ const COPY_DEADLINE: Duration = Duration::from_secs(4);
 
 impl Inspection<'_> {
     /// Records the marks among the keys that a command has written.
-    pub(super) fn record_marks(&mut self, server: usize, client: u32, written: &BTreeSet<Bytes>) {
+    pub(in crate::oracle) fn record_marks(
+        &mut self,
+        server: usize,
+        client: u32,
+        written: &BTreeSet<Bytes>,
+    ) {
         if self.deployment.theme != Theme::Jobs {
             return;
         }

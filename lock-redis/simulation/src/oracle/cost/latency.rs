@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::facts::{CATCH_UP_TIME, Facts, RECOVERY_TIME};
 use crate::{
     client_log::{Acquisition, EndReason, Process, Time},
+    oracle::facts::{CATCH_UP_TIME, Facts, RECOVERY_TIME},
     theme::Theme,
 };
 

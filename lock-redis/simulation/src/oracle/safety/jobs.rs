@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::facts::Facts;
 use crate::{
     client_log::Time,
     jobs::{JOBS, JobKind, JobRun, PERIOD, START_DEADLINE, SkippedRun, TTL},
+    oracle::facts::Facts,
 };
 
 /// A rule's name, and a check that returns whether a run of a job violates it.

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::{
-    facts::{COPY_TIME, Facts, QUARANTINE_MARGIN, RECOVERY_TIME},
-    observations::OutageKind,
-};
 use crate::{
     client_log::{Acquisition, EndReason, Time},
+    oracle::{
+        facts::{COPY_TIME, Facts, QUARANTINE_MARGIN, RECOVERY_TIME},
+        observations::OutageKind,
+    },
     setup::Setup,
 };
 

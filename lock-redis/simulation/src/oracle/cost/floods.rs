@@ -2,12 +2,15 @@
 
 use leasehold_testkit::__internal::{Bytes, Reply, text};
 
-use super::{facts::Facts, monitor::Inspection};
-use crate::{client_log::FloodRequest, theme::Theme};
+use crate::{
+    client_log::FloodRequest,
+    oracle::{facts::Facts, monitor::Inspection},
+    theme::Theme,
+};
 
 impl Inspection<'_> {
     /// Records the lock keys that occur in a command, and whether its script was missing.
-    pub(super) fn record_flood(&mut self, words: &[Bytes], reply: &Reply) {
+    pub(in crate::oracle) fn record_flood(&mut self, words: &[Bytes], reply: &Reply) {
         if self.deployment.theme != Theme::Overload {
             return;
         }
