@@ -11,6 +11,7 @@ use crate::{
     client_log::SharedLog,
     deployment::Deployment,
     faults,
+    figure::Figure,
     oracle::{self, Monitor, PromiseCoverage},
     request::{PLAN_DURATION, Request},
     rng::SeededRng,
@@ -26,6 +27,8 @@ pub(crate) struct Case {
     pub(crate) deployment: Deployment,
     workload: WorkloadConfig,
     pub(crate) plan: FaultPlan,
+    /// The exact costs that a fixed plan states.
+    figures: Vec<Figure>,
     /// When the last fault of the generated plan ends.
     faults_end: Duration,
     /// How long the workload continues after that. Only a long cooldown exposes a slow recovery.
@@ -57,7 +60,7 @@ impl Case {
             _ => SeededRng::new(seed, 4).pick(&[1, 10]),
         });
 
-        Self { seed, deployment, workload, plan, faults_end, cooldown }
+        Self { seed, deployment, workload, plan, figures: Vec::new(), faults_end, cooldown }
     }
 
     /// One run of a fixed plan.
@@ -65,17 +68,14 @@ impl Case {
         seed: u64,
         deployment: Deployment,
         requests: &[Request],
+        figures: Vec<Figure>,
         plan: FaultPlan,
     ) -> Self {
         let workload = WorkloadConfig::planned(requests, &deployment);
-        Self {
-            seed,
-            deployment,
-            workload,
-            plan,
-            faults_end: requests.iter().map(Request::last_time).fold(PLAN_DURATION, Duration::max),
-            cooldown: Duration::ZERO,
-        }
+        let times =
+            requests.iter().map(Request::last_time).chain(figures.iter().map(Figure::last_time));
+        let faults_end = times.fold(PLAN_DURATION, Duration::max);
+        Self { seed, deployment, workload, plan, figures, faults_end, cooldown: Duration::ZERO }
     }
 
     /// The same deployment and workload with another fault plan.
@@ -113,7 +113,14 @@ impl Case {
             .simulator(attempt, &monitor)
             .run(|node| workload::run(node, self.seed, self.workload.clone(), log.clone(), until));
 
-        let covered = oracle::check(&mut run, &self.deployment, &self.workload, &log, &monitor);
+        let covered = oracle::check(
+            &mut run,
+            &self.deployment,
+            &self.workload,
+            &self.figures,
+            &log,
+            &monitor,
+        );
         (run, covered)
     }
 
@@ -156,8 +163,7 @@ impl Case {
             tuning.sentinels_in_url = deployment.sentinels_in_url;
             tuning.failover_step = deployment.failover_step;
             tuning.handshake = deployment.handshake;
-            tuning.catches_up =
-                matches!(deployment.theme, Theme::Slowness | Theme::Overload | Theme::Incidents);
+            tuning.catches_up = deployment.catches_up;
 
             let mut rng = SeededRng::new(self.seed, 5);
             tuning.clock_leads = (0..3 * (1 + deployment.replicas))

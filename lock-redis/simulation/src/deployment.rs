@@ -35,6 +35,8 @@ pub(crate) struct Deployment {
     pub(crate) connection_timeout: Option<Duration>,
     /// For how long a new connection keeps a server busy.
     pub(crate) handshake: Duration,
+    /// Whether a delay is in the server, which catches up in order, rather than in the network.
+    pub(crate) catches_up: bool,
 }
 
 impl Deployment {
@@ -84,6 +86,7 @@ impl Deployment {
             connection_timeout: None,
             // The servers must stay responsive while all processes connect at once.
             handshake: Duration::from_micros(rng.pick(&[0, if is_fleet { 100 } else { 1_000 }])),
+            catches_up: theme == Theme::Slowness,
         };
 
         match theme {
@@ -93,9 +96,12 @@ impl Deployment {
             Theme::Refusals | Theme::Jobs => {
                 Self { clients: deployment.clients.min(3), full_quarantine: false, ..deployment }
             }
-            Theme::Overload => {
-                Self { theme, latency: deployment.latency, ..Self::with_defaults(setup, 1) }
-            }
+            Theme::Overload => Self {
+                theme,
+                latency: deployment.latency,
+                catches_up: true,
+                ..Self::with_defaults(setup, 1)
+            },
             Theme::Incidents => Self {
                 failover_step: Duration::from_millis(
                     (rng.percent(50) && setup == Setup::Sentinels).into(),
@@ -103,6 +109,7 @@ impl Deployment {
                 theme,
                 latency: deployment.latency,
                 handshake: deployment.handshake,
+                catches_up: true,
                 replicas: match setup {
                     Setup::One | Setup::Quorum => 0,
                     Setup::Cluster => 1,
@@ -135,6 +142,7 @@ impl Deployment {
             response_timeout: None,
             connection_timeout: None,
             handshake: Duration::ZERO,
+            catches_up: false,
         }
     }
 

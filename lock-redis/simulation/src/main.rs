@@ -11,6 +11,7 @@ mod deployment;
 mod determinism;
 mod expectation;
 mod faults;
+mod figure;
 mod incident;
 mod jobs;
 mod mirror;

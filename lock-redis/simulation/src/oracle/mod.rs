@@ -23,6 +23,7 @@ pub(crate) use self::{monitor::Monitor, safety::promises::PromiseCoverage};
 use crate::{
     client_log::{Acquisition, SharedLog, Time},
     deployment::Deployment,
+    figure::Figure,
     workload_config::WorkloadConfig,
 };
 
@@ -37,6 +38,7 @@ pub(crate) fn check(
     run: &mut Run,
     deployment: &Deployment,
     workload: &WorkloadConfig,
+    figures: &[Figure],
     log: &SharedLog,
     monitor: &Monitor,
 ) -> PromiseCoverage {
@@ -51,7 +53,7 @@ pub(crate) fn check(
     run.findings.retain(|finding| !matches!(finding, Finding::Orphan { .. }));
 
     let mut violations = safety::violations(&facts);
-    violations.extend(cost::violations(&facts, run, workload));
+    violations.extend(cost::violations(&facts, run, workload, figures));
 
     run.findings.extend(violations.into_iter().map(Finding::Failed));
     PromiseCoverage::count(&facts)

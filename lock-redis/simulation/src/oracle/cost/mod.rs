@@ -1,7 +1,11 @@
 //! The cost rules, which detect a backend that is safe, but slow or wasteful.
+//!
+//! Random seeds get one coarse bound for each cost: what the documentation states, plus a fixed
+//! tolerance. A bound must not model the implementation. Exact [`figures`] belong in fixed plans.
 
+mod connections;
+mod figures;
 mod floods;
-mod handshakes;
 mod incidents;
 mod latency;
 mod quarantines;
@@ -12,7 +16,7 @@ mod slowness;
 use leasehold_testkit::harness::Run;
 
 use super::{QuarantineRule, Rule, earliest_violation, facts::Facts, quarantine_violation};
-use crate::workload_config::WorkloadConfig;
+use crate::{figure::Figure, workload_config::WorkloadConfig};
 
 const RULES: &[Rule] = &[
     ("a waiter has not noticed that its key is free", latency::waits_for_a_free_key),
@@ -31,20 +35,25 @@ const RULES: &[Rule] = &[
 
 const QUARANTINE_RULES: &[QuarantineRule] = &[
     ("a quarantine was too long", quarantines::is_too_long),
-    ("a quarantine has outlasted every entry", quarantines::outlasts_every_entry),
     ("a quarantine has exceeded its limit", quarantines::exceeds_the_limit),
     ("a quarantine had no cause", quarantines::is_without_cause),
     ("a process has sent heartbeats without a pause", quarantines::has_heartbeat_burst),
 ];
 
 /// Describes at most one violation of each rule.
-pub(super) fn violations(facts: &Facts<'_>, run: &Run, workload: &WorkloadConfig) -> Vec<String> {
+pub(super) fn violations(
+    facts: &Facts<'_>,
+    run: &Run,
+    workload: &WorkloadConfig,
+    figures: &[Figure],
+) -> Vec<String> {
     let mut violations = Vec::new();
     violations.extend(RULES.iter().filter_map(|rule| earliest_violation(facts, rule)));
     violations.extend(QUARANTINE_RULES.iter().filter_map(|rule| quarantine_violation(facts, rule)));
-    violations.extend(handshakes::too_many(facts, run));
+    violations.extend(connections::storms_a_stalled_server(facts, run));
     violations.extend(registries::needless_entry(facts, workload));
     violations.extend(floods::finding(facts));
     violations.extend(incidents::finding(facts, &workload.incidents));
+    violations.extend(figures::finding(facts, figures));
     violations
 }
