@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use leasehold::__internal::Mutex;
 
 use super::{SimStore, Subject, ledger::Ledger};
-use crate::harness::sim::{Node, RequestFaults, RetainedLease, quote_debug};
+use crate::harness::sim::{Author, Node, RequestFaults, RetainedLease, quote_debug};
 
 /// Runs the operations of a client, until it has done them all, crashes or is shut down. `own_ask`
 /// is whether the service has a point that is named as requests are in plans. If there is
@@ -42,12 +42,13 @@ pub(super) async fn serve<S: Subject>(
         let ledger = &ledger;
         open.0.push(Box::pin(async move {
             let request = quote_debug(&op);
-            node.say(format!("request {request} starts"));
+            node.log(Author::Harness, format!("request {request} starts").into());
             let out = node.serve(number, faults, S::call(service, op.clone())).await.flatten();
-            node.say(match &out {
+            let ending = match &out {
                 Some(out) => format!("request {request} returns {}", quote_debug(out)),
                 None => format!("request {request} ends with an unknown outcome"),
-            });
+            };
+            node.log(Author::Harness, ending.into());
             ledger.end(number, out, node);
         }));
 

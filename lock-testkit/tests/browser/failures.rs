@@ -30,7 +30,7 @@ fn in_a_browser_a_busy_workers_fault_is_within_two_screens() {
     with_page(&busy_failure().html(), |browser| {
         let screen = f64::from(WINDOW.1);
         let words = browser.eval_string(&format!("{FIRST_RED_CELL}.innerText"));
-        assert!(words.starts_with("`commit`") && words.contains("has ended"), "{words}");
+        assert!(words.starts_with("commit for client") && words.contains("has ended"), "{words}");
 
         let bottom = browser.eval_f64(&format!("{FIRST_RED_CELL}.getBoundingClientRect().bottom"));
         assert!(bottom > 0.0 && bottom < 2.0 * screen, "the faulty row ends at {bottom}");
@@ -81,7 +81,7 @@ fn in_a_browser_collapsed_rows_expand_on_a_click() {
 #[test]
 #[ignore = "opens a browser: ./test --browser"]
 fn in_a_browser_a_services_names_and_data_stay_text() {
-    const MARKUP: &str = "<img src=x onerror=hit()> lease 1 </table><script>hit()</script>";
+    const MARKUP: &str = "<img src=x onerror=hit()> lease 1 `a` </table><script>hit()</script>";
 
     let start =
         |node: Node, store: SimStore<Vec<&'static str>>| async move { (node.locker(), store) };

@@ -6,12 +6,13 @@ use std::{
     time::Duration,
 };
 
+use crate::escape::escape_controls;
 use crate::harness::{
     explain::{Marks, Summary},
     faults::{describe, describes_traffic},
     repeats::Line,
     sim::{
-        CallOutcome, Content, FaultNote, Holdings, Operation, Origin, Rounding, Run, Step,
+        Author, CallOutcome, Content, FaultNote, Holdings, Operation, Origin, Rounding, Run, Step,
         describe_validity, quote_name,
     },
 };
@@ -48,7 +49,10 @@ pub(super) struct Row {
     pub(super) at_ns: u64,
     pub(super) column: Column,
     pub(super) tone: Tone,
+    /// The harness's text, whose backticks mark code.
     pub(super) words: String,
+    /// The user's text, which follows the words as it is.
+    pub(super) verbatim: String,
     /// The text of a link to it.
     pub(super) label: String,
     /// The line of code, if it is an access.
@@ -79,6 +83,7 @@ impl Row {
             tone: Tone::Plain,
             label: words.clone(),
             words,
+            verbatim: String::new(),
             source: None,
             repeats: None,
             about: Vec::new(),
@@ -278,12 +283,14 @@ impl<'a> Builder<'a> {
             Tone::Plain
         };
 
+        let data = line.data.as_deref().filter(|_| !panicked);
         Some(Row {
             tone,
+            verbatim: data.map(|data| format!(": {}", escape_controls(data))).unwrap_or_default(),
             label: format!("client {client}'s {}", quote_name(name)),
             source: Some(origin.line()),
             about: held.clone(),
-            ..Row::new(Column::Store, line.step.describe_access(line.data.as_deref())?)
+            ..Row::new(Column::Store, line.step.describe_access(None)?)
         })
     }
 
@@ -323,7 +330,11 @@ fn process_row(line: &Line<'_>) -> Option<Row> {
             (client, format!("stops waiting for its {}", quote_name(name)))
         }
         Step::RequestDropped { client, .. } => (client, "a request is cancelled".to_owned()),
-        Step::Log { client, words } => (client, words.to_string()),
+        Step::Log { client, words, author: Author::Harness } => (client, words.to_string()),
+        Step::Log { client, words, author: Author::User } => {
+            let row = Row::new(Column::Client(*client), "");
+            return Some(Row { verbatim: words.to_string(), ..row });
+        }
         Step::Starts { client, life: 1.., .. } => (client, "restarts".to_owned()),
         Step::Starts { client, .. } if line.at.at_ns > 0 => (client, "starts".to_owned()),
         Step::Stops { client } => (client, "the process ends".to_owned()),

@@ -83,6 +83,7 @@ fn cell_html(row: &Row, column: Column, is_struck: bool, stripes: &str) -> Strin
             format!("repeated {times}, until {last:?}")
         });
         html += &inline(&row.words);
+        html += &escape(&row.verbatim);
         for note in row.source.iter().chain(&repeats) {
             html += &format!("<small>{}</small>", escape(note));
         }

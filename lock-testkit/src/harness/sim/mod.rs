@@ -29,8 +29,8 @@ pub(crate) use outcome::rounding::{Rounding, round_span};
 pub(crate) use outcome::summary::{CallOutcome, RequestSummary};
 pub use outcome::trace::Trace;
 pub(crate) use outcome::trace::{
-    CallSite, Content, Ended, KeyList, Origin, Parting, Step, describe_validity, quote_debug,
-    quote_name,
+    Author, CallSite, Content, Ended, KeyList, Origin, Parting, Step, describe_validity,
+    quote_debug, quote_name,
 };
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
 pub(crate) use plan::{Action, Change, Leg, Operation, Point, Span, Trigger, Who, lines};

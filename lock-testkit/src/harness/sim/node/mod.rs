@@ -14,7 +14,10 @@ use leasehold::{
 
 use super::{
     faults::triggers::{Sends, TriggerEvent},
-    outcome::{Finding, trace::Step},
+    outcome::{
+        Finding,
+        trace::{Author, Step},
+    },
     plan::{Action, Change, Leg, Point},
     world::World,
 };
@@ -205,7 +208,11 @@ impl Node {
     /// Writes a message to the trace.
     #[doc(alias = "log")]
     pub fn say(&self, message: impl Into<Arc<str>>) {
-        self.world.trace(Step::Log { client: self.client, words: message.into() });
+        self.log(Author::User, message.into());
+    }
+
+    pub(crate) fn log(&self, author: Author, words: Arc<str>) {
+        self.world.trace(Step::Log { client: self.client, words, author });
     }
 
     /// Returns the true time since the run began, for histories and final checks. A real client

@@ -9,7 +9,7 @@ pub(super) mod trace;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use self::rounding::round_span;
+use self::rounding::whole_millis;
 use super::{Choices, Coverage, Fault, FaultPlan, Trace, Wait};
 use crate::{
     bom::strip_bom,
@@ -307,12 +307,12 @@ impl fmt::Display for Finding {
             Self::NotHeld { client, key, token, at_ns } => write!(
                 f,
                 "G3 client {client} still relied on its lease on {key:?} with token {token} at {:?}, but the server had ended it",
-                round_span(Duration::from_nanos(*at_ns))
+                Duration::from_nanos(*at_ns)
             ),
             Self::TwoHolders { key, clients: (one, other), tokens: (old, new), at_ns } => write!(
                 f,
                 "G1 clients {one} and {other} both relied on an exclusive lease on {key:?} at {:?}, with tokens {old} and {new}",
-                round_span(Duration::from_nanos(*at_ns))
+                Duration::from_nanos(*at_ns)
             ),
             Self::Orphan { client, key, token } => write!(
                 f,
@@ -324,19 +324,19 @@ impl fmt::Display for Finding {
                 f,
                 "G7 {} hangs: it was still running at the time limit of {:?}, after all faults had ended. If it only \
                  needs more time, shorten its sleeps and periods, or set `Sim::phases`",
-                describe_clients(clients), round_span(Duration::from_nanos(*at_ns))
+                describe_clients(clients), whole_millis(*at_ns)
             ),
             Self::Spinning { clients, at_ns } => write!(
                 f,
                 "{} is in a busy loop at {:?}, so simulated time cannot advance: back off between retries with \
                  `tokio::time::sleep`",
-                describe_clients(clients), round_span(Duration::from_nanos(*at_ns))
+                describe_clients(clients), whole_millis(*at_ns)
             ),
             Self::Foreign { clients, at_ns } => write!(
                 f,
                 "{} hangs: since {:?}, it has been waiting for something that did not come within the simulation, such as a message \
                  that nobody sends, a thread, a connection made outside the run, or a timer beyond `Sim::phases`",
-                describe_clients(clients), round_span(Duration::from_nanos(*at_ns))
+                describe_clients(clients), whole_millis(*at_ns)
             ),
             Self::Thread => f.write_str(
                 "threads can't be simulated: another thread woke a task, or `spawn_blocking` took over 10 s. Use `tokio::spawn`, and \

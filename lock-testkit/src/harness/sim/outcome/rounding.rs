@@ -35,6 +35,11 @@ impl Rounding {
     }
 }
 
+/// Rounds down an instant whose order does not matter.
+pub(super) const fn whole_millis(at_ns: u64) -> Duration {
+    Duration::from_millis(at_ns / MILLISECOND_NS)
+}
+
 /// Rounds a span to milliseconds, or to three significant digits if that is more precise.
 pub(crate) fn round_span(span: Duration) -> Duration {
     let span_ns = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);

@@ -178,7 +178,16 @@ pub(crate) enum Step {
     #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only Redis is deployed"))]
     Servers(Arc<str>),
     /// A client logs a message.
-    Log { client: u32, words: Arc<str> },
+    Log { client: u32, words: Arc<str>, author: Author },
+}
+
+/// Who wrote a log message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Author {
+    /// Its backticks mark code.
+    Harness,
+    /// It is shown as it is.
+    User,
 }
 
 /// The line of the user's code that makes an access, or that has opened its connection.
@@ -263,7 +272,11 @@ pub(crate) fn quote_name(name: &str) -> String {
     let name = escape_controls(name);
     let longest = name.split(|letter| letter != '`').map(str::len).max().unwrap_or(0);
     let fence = "`".repeat(longest + 1);
-    if longest == 0 { format!("`{name}`") } else { format!("{fence} {name} {fence}") }
+    if longest == 0 && !name.is_empty() {
+        format!("`{name}`")
+    } else {
+        format!("{fence} {name} {fence}")
+    }
 }
 
 /// Puts a request or its result in backticks.
@@ -460,7 +473,9 @@ impl fmt::Display for Step {
             }
             Self::Servers(words) => f.write_str(words),
             Self::FaultPhaseEnded => f.write_str("fault injection ends"),
-            Self::Log { client, words } => write!(f, "client {client}: {}", escape_controls(words)),
+            Self::Log { client, words, .. } => {
+                write!(f, "client {client}: {}", escape_controls(words))
+            }
         }
     }
 }
