@@ -60,6 +60,26 @@ async fn minority_outage_does_not_slow_down_try_acquire() {
     assert!(latencies[297] < Duration::from_millis(150), "{latencies:?}");
 }
 
+/// A quorum may release a vote before its response has arrived. If that counted as the release of
+/// another process's lease, the server would keep a ban for the lease's whole TTL.
+#[tokio::test]
+async fn release_of_an_untracked_plain_vote_leaves_no_ban() {
+    for is_in_quorum in [false, true] {
+        let server = RedisServer::start();
+        let holder = PlainRedis::connect(without_recovery(&server)).await.unwrap();
+        let node = PlainRedis::connect(defaults(server.url())).await.unwrap();
+        let _quorum = is_in_quorum.then(|| QuorumBackend::all([node.clone()]).unwrap());
+        let vote = AcquireRequest::new(key("k"), id(), ttl_ms(3_600_000));
+        expect_granted(&holder, &vote).await;
+
+        assert_eq!(node.release(vote.key(), vote.id()).await.unwrap(), Release::Released);
+
+        let tombstone = server.names().into_iter().find(|name| name.contains(":gone:")).unwrap();
+        let is_banned = server.command(&["TTL", &tombstone]).int() > 1_800;
+        assert_eq!(is_banned, !is_in_quorum);
+    }
+}
+
 /// Such a follower would otherwise not learn of the next holder, and take its key after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn process_that_was_only_refused_replaces_its_silent_subscriptions() {
