@@ -5,7 +5,7 @@
 //! has received with its minimum hold, and the first of several keys.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     fmt, mem,
     pin::Pin,
     sync::MutexGuard,
@@ -48,6 +48,12 @@ impl<T> State<T> {
     fn empty(is_closed: bool) -> Mutex<Self> {
         Mutex::new(Self { parked: HashMap::default(), last_number: 0, is_closed })
     }
+
+    fn oldest_first(&self) -> Vec<u64> {
+        let mut numbers: Vec<u64> = self.parked.keys().copied().collect();
+        numbers.sort_unstable();
+        numbers
+    }
 }
 
 impl<T> Parking<T> {
@@ -64,17 +70,20 @@ impl<T> Parking<T> {
     /// Wakes all callers, the oldest first. No parked future is polled again. A future that another
     /// thread is polling is dropped by that thread, at the end of the poll.
     pub(super) fn close(&self) {
-        let callers: BTreeMap<u64, Waker> = {
+        let callers: Vec<Waker> = {
             let mut state = self.state();
             state.is_closed = true;
-            state.parked.iter().map(|(number, (_, caller))| (*number, caller.clone())).collect()
+            state.oldest_first().iter().map(|number| state.parked[number].1.clone()).collect()
         };
-        callers.into_values().for_each(Waker::wake);
+        callers.into_iter().for_each(Waker::wake);
     }
 
     /// Drops all futures, the oldest first.
     pub(super) fn clear(&self) {
-        let parked: BTreeMap<_, _> = self.state().parked.drain().collect();
+        let parked: Vec<_> = {
+            let mut state = self.state();
+            state.oldest_first().iter().map(|number| state.parked.remove(number)).collect()
+        };
         drop(parked);
     }
 

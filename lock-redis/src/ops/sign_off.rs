@@ -6,8 +6,10 @@
 
 use std::sync::Arc;
 
-use futures::future::join_all;
-use leasehold::{__internal::warn_not_signed_off, Result};
+use leasehold::{
+    __internal::{join_all, warn_not_signed_off},
+    Result,
+};
 
 use super::core::Core;
 use crate::node::Node;

@@ -4,8 +4,7 @@
 //! Waiters would then get no messages. So the listener periodically publishes a test message to
 //! itself on each command connection, and reconnects if that reaches no subscriber.
 
-use futures::future::join_all;
-use leasehold::__internal::Mutex;
+use leasehold::__internal::{Mutex, join_all};
 use redis::Value;
 
 use crate::node::{Link, Node};

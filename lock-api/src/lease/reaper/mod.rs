@@ -17,7 +17,7 @@ use std::{
 
 use futures::{
     FutureExt as _, StreamExt as _,
-    future::{BoxFuture, Either, join_all, ready, select},
+    future::{BoxFuture, Either, ready, select},
     stream::FuturesUnordered,
 };
 use tokio::task::unconstrained;
@@ -31,7 +31,9 @@ pub(crate) use self::{
 use self::releases::{Releases, Releasing, Sending};
 use super::worker::{Worker, alarm};
 use crate::{
-    Error, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, observe,
+    Error, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp,
+    join::join_all,
+    observe,
     runtime::{Exclusive, unawaited::unawaited},
     this_thread,
 };
@@ -114,7 +116,8 @@ impl Reaper {
         operation: BoxFuture<'_, T>,
     ) -> T {
         let new = self.releases.take_ready(keys).into_iter();
-        let releasing = join_all(new.filter_map(|sending| begin(runtime, sending)));
+        let releasing =
+            futures::future::join_all(new.filter_map(|sending| begin(runtime, sending)));
 
         loop {
             let one_sent = self.releases.count.next_end();

@@ -44,7 +44,7 @@ impl Ready {
 
     /// Takes the releases for these keys that were not sent yet, oldest first.
     pub(super) fn take_unsent(&mut self, keys: Keys<'_>) -> Vec<PendingRelease> {
-        let positions: BTreeSet<_> = match keys {
+        let mut positions: Vec<u64> = match keys {
             Keys::These(keys) => {
                 let of =
                     |key: &LockKey| self.unsent.range((key.clone(), 0)..(key.clone(), u64::MAX));
@@ -55,6 +55,8 @@ impl Ready {
                 included.map(|&(_, position)| position).collect()
             }
         };
+        // A release of several keys is listed for each of them, but is taken only once.
+        positions.sort_unstable();
         positions.into_iter().filter_map(|position| self.take(position)).collect()
     }
 

@@ -2,13 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::join_all;
-
 use super::{MAX_NODE_TIMEOUT, backlog::Backlog, leases::given_up, vote::Vote};
 use crate::{
     Backoff, Effect, Error, Extension, FencingToken, KeySummary, LeaseId, LockBackend, LockKey,
     Release, Result, Runtime, Timestamp, Ttl,
     backend::{Acquire, AcquireRequest, Raise, TryAcquire},
+    join::join_all,
     mutex::Mutex,
     time::timeout,
 };

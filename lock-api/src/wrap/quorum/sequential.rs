@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::Arc};
 
-use futures::future::{Either, join_all, select};
+use futures::future::{Either, select};
 
 use super::{
     MAX_NODES, Quorum, QuorumBackend,
@@ -13,6 +13,7 @@ use super::{
 use crate::{
     Effect, Error, ErrorKind, Extension, FencingToken, LockBackend, Result, Timestamp,
     backend::{AcquireRequest, Grant, TryAcquire},
+    join::join_all,
 };
 
 impl QuorumBackend {
