@@ -8,7 +8,10 @@ use std::{
 
 use leasehold_duration::parse as parse_duration;
 
-use crate::{client_log::Time, request::Result};
+use crate::{
+    client_log::Time,
+    request::{PLAN_DURATION, Result},
+};
 
 /// A count that a run must show for each of `clients`.
 #[derive(Clone, Debug)]
@@ -101,6 +104,10 @@ fn parse_period(words: &[&str]) -> Result<Range<Time>> {
     };
     if period.is_empty() {
         return Err("`until` must be later than `from`".into());
+    }
+    // The plan would end when the period begins, and nothing would be counted.
+    if period.end == Time::MAX && period.start >= PLAN_DURATION {
+        return Err(format!("it needs an `until`, since a plan lasts {PLAN_DURATION:?}").into());
     }
     Ok(period)
 }

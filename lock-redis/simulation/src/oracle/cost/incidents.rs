@@ -123,8 +123,10 @@ fn loses_a_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         let may_be_unreplicated = (is_new && !has_older_entry(facts, incident, acquisition))
             || acquisition.options.ttl > MAX_PREPUBLISHED_TTL
             || is_unreplicated(facts, incident, acquisition);
-        let renewal_pause =
-            allowed_delay(facts, incident, incident.renewal_pause(facts.deployment), key);
+        // A loss is no cost, so the tolerance is only that of the round trips.
+        let is_affected = incident.affects(key, facts.deployment);
+        let pause = if is_affected { incident.renewal_pause(facts.deployment) } else { 0 };
+        let renewal_pause = millis(pause) + facts.deployment.latency * 40;
 
         let ttl = acquisition.options.ttl;
         let is_absent_too_long = expires_after_a_partition(facts, acquisition.request)
