@@ -1,5 +1,6 @@
 //! Writes the log messages and metrics of recovery. Decisions run under a mutex, so they only
-//! collect [`Log`] events, which `Session::with` passes to [`write()`] afterwards.
+//! collect [`Log`] events, which `Session::with` passes to [`write()`] afterwards. The timers,
+//! which have no session, call the `giving_up_*` functions themselves.
 
 use leasehold::{Holder, observe};
 use redis::ConnectionAddr;

@@ -31,8 +31,8 @@ pub(crate) trait Majority: Send + Sync {
         false
     }
 
-    /// False if possibly only a minority names this server as the primary. That happens with
-    /// Sentinels, since one that has voted for a failover still responds with the old primary.
+    /// Whether a majority certainly names this server as the primary. Sentinels can leave that in
+    /// doubt, since one that has voted for a failover still responds with the old primary.
     fn has_named(&self, _primary: &ConnectionAddr) -> bool {
         true
     }

@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use leasehold::Timestamp;
-
 use super::{
     leases::Leases,
     server::{RegistrationSettings, Server},
@@ -15,11 +13,11 @@ use crate::connection::Epoch;
 pub(super) struct ProcessState {
     pub(super) leases: Leases,
     pub(super) servers: Servers,
-    /// Whether a timer waits for the next change of a lease. This saves most changes a wakeup.
+    /// Whether a timer waits for the next change of a lease. If none does, a change wakes nobody.
     pub(super) awaits_change: bool,
     /// Whether a locker listens for lost leases.
     pub(super) has_locker: bool,
-    /// Whether this backend has voted in a quorum, which does not forward notifications.
+    /// Whether this backend has voted in a quorum, which does not tell its holders of a loss.
     pub(super) has_voted: bool,
     /// Whether this process has begun to leave the registries, and some server has not confirmed.
     pub(super) is_signing_off: bool,
@@ -72,17 +70,16 @@ impl Servers {
         self.slots.retain(ServerSlot::is_used);
     }
 
-    /// The time up to which the grants of a shard's latest server are confirmed, which is for ever
-    /// if they need no confirmation. `None` if the shard has no known server.
-    pub(super) fn confirmed_until(&self, shard: usize) -> Option<Timestamp> {
-        let latest = self.slots.iter().rfind(|slot| slot.server.settings.shard == shard)?;
-        Some(latest.server.grants_confirmed_until().unwrap_or(Timestamp::MAX))
+    /// The server that was last added for this shard.
+    pub(super) fn latest(&self, shard: usize) -> Option<&Server> {
+        let slot = self.slots.iter().rfind(|slot| slot.server.settings.shard == shard)?;
+        Some(&slot.server)
     }
 }
 
 impl ServerSlot {
-    /// Whether the server's `Registration` still exists. That is the only other owner of the
-    /// settings, so it need not take the mutex when it is dropped.
+    /// Whether the server's `Registration` still exists. Only that shares the `Arc` of the
+    /// settings, so the count shows it, and dropping a registration needs no mutex.
     fn is_used(&self) -> bool {
         Arc::strong_count(&self.server.settings) > 1
     }

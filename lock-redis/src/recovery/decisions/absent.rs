@@ -87,6 +87,7 @@ impl AbsentReclaim {
         let server_time = epoch.status.responded_at.unwrap_or_default();
         let slice = absent.next_slice(SLICE_SIZE, copies, revoked, server_time);
         if slice.is_empty() {
+            // Even an empty slice can complete a process, if its leases have expired.
             return self.finish_slice(cx).or_else(|| self.end(cx));
         }
         Some(AbsentReclaimStep::ReclaimSlice(slice))
@@ -109,8 +110,8 @@ impl AbsentReclaim {
         Ok(())
     }
 
-    /// Records that a slice is done. If one of its scripts has failed entirely, this attempt ends,
-    /// and the next one resumes from there.
+    /// Continues after the scripts of a slice were `sent`. If one has failed entirely, this attempt
+    /// ends, and the next one resumes from there.
     pub(crate) fn record_slice(
         &mut self,
         cx: &mut Context<'_>,
@@ -128,8 +129,8 @@ impl AbsentReclaim {
         }
     }
 
-    /// Records that the current slice is done. Returns a heartbeat that reports the progress, or
-    /// `None` if there was none.
+    /// Removes the current slice from the remaining work. Returns a heartbeat that reports the
+    /// progress. Here `None` only means that there was none, and does not end the attempt.
     fn finish_slice(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
         let rejected = mem::take(&mut self.rejected);
         for Completed { name, lease_count } in cx.server.absent.finish_slice(&rejected) {
@@ -142,7 +143,7 @@ impl AbsentReclaim {
         Some(AbsentReclaimStep::ReportProgress(heartbeat::prepare(cx, Reason::Update)))
     }
 
-    /// Ends the attempt, and logs its failure if it had one.
+    /// Ends the attempt, and logs its failure if it had one. There is never a next step.
     fn end(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
         let Some(error) = self.failure.take() else {
             cx.server.absent.failures = 0;

@@ -20,7 +20,7 @@ pub(crate) fn request(cx: &mut Context<'_>) -> Request {
 pub(crate) fn is_unchanged(cx: &Context<'_>, length: &Value) -> bool {
     let epoch = &cx.server.epoch;
     // As `store_epoch` in `scripts/heartbeat/epoch.lua` writes it.
-    let closed_until = epoch.status.closed_until.unwrap_or(0);
+    let closed_until = epoch.status.closed_until_or_zero();
     let mut stored = format!("{} {} {closed_until}", epoch.id, epoch.status.epoch_start);
     if cx.server.settings.setup == Setup::Cluster {
         stored = format!("{stored} {}", epoch.status.responded_at.unwrap_or(0));

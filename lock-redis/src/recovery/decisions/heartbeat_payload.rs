@@ -18,7 +18,8 @@ pub(crate) enum Reason {
     Periodic,
     /// Publishes a change of this process's leases, or polls the quarantine.
     Update,
-    /// A caller is about to receive a lease with this TTL.
+    /// A caller is about to rely on a lease with this TTL. Only the leases that callers wait for
+    /// are added to the manifest. The TTL is zero if the registry entry need not get longer.
     Grant(Duration),
     /// The first heartbeat in an epoch, from a process that has leases to reclaim.
     Announce,

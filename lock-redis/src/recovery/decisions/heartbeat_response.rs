@@ -2,10 +2,10 @@
 //!
 //! [`record`] takes these steps:
 //!
-//! 1. End the epoch if the server has restarted or was flushed.
+//! 1. Handle a failure: note a slot migration, or end the epoch after a restart or a flush.
 //! 2. Record this process's registry entry, the state of the quarantine, and the absent processes
 //!    whose leases it must reclaim.
-//! 3. Store the copy of the registry.
+//! 3. Store the copy of the registry, and log the quarantine.
 //! 4. Let `heartbeat_upload.rs` decide whether the manifest needs a follow-up heartbeat.
 
 use std::{mem, time::Duration};
@@ -26,6 +26,7 @@ use crate::{
     info::field,
     key,
     recovery::{
+        ServerTime,
         manifest::Absent,
         server::{EpochStatus, LastHeartbeat, Migration, Phase, Setup},
     },
@@ -103,9 +104,10 @@ fn on_first_response(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) 
     let epoch_age = Duration::from_micros(reply.now.saturating_sub(reply.since));
     forget_replicated_entry(cx, sent.before(epoch_age));
 
-    // A process that is late for the epoch has, behind a single address, kept using the old
-    // primary. After the renewal pause, that may have granted it a key whose lease had expired
-    // there, but was extended here. Replaying the release of such a grant would end that lease.
+    // Behind a single address, a process that is late for this epoch has kept using the old
+    // primary. That primary misses this epoch's renewals, which begin after the renewal pause. So
+    // it may have granted this process a key that another still holds here. Replaying the release
+    // of such a grant would end the other's lease.
     let is_late = reply.was_established && !cx.server.has_settled_in(reply.since);
     if is_late && cx.server.settings.setup == Setup::Address {
         let pause_ended = (sent + RENEWAL_PAUSE).before(epoch_age);
@@ -134,9 +136,10 @@ fn record_epoch(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered)
 
     // If the server's clock is behind, remember the time that it must reach, since the server may
     // lose its data again before that. The shortest quarantine covers a small difference anyway.
-    let awaited_time =
-        server.last_heartbeat.latest_time(sent).map(|latest| latest.min(reply.closed));
-    let awaited_time = awaited_time.filter(|time| *time > reply.now + micros(SHORTEST_QUARANTINE));
+    let is_far_ahead = |time: &ServerTime| *time > reply.now + micros(SHORTEST_QUARANTINE);
+    let latest_time = server.last_heartbeat.latest_time(sent);
+    // The server waits no longer than its quarantine, whose end is 0 in an open epoch.
+    let awaited_time = latest_time.map(|latest| latest.min(reply.closed)).filter(is_far_ahead);
     let flushes = field(&reply.replication, "flushes").and_then(|count| count.parse().ok());
 
     server.last_heartbeat = LastHeartbeat {

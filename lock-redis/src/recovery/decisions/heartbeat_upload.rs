@@ -35,6 +35,7 @@ pub(super) fn finish_or_follow_up(
     let Heartbeat { payload, sent, .. } = heartbeat;
     let server = &mut *cx.server;
 
+    // `wanted` names each incomplete manifest, with the last piece that the server has of it.
     let own = reply.wanted.iter().find(|(name, _)| *name == server.settings.name);
     server.writer.last_stored_piece = match own {
         Some((_, last_stored)) => *last_stored,
@@ -43,6 +44,7 @@ pub(super) fn finish_or_follow_up(
 
     // Ignore the pieces that this process does not have either.
     reply.wanted.retain(|(name, last)| pieces_after(server, name, *last).next().is_some());
+    // An announcement gets no follow-up, since its process must first reclaim its leases.
     if payload.reason == Reason::Announce || reply.wanted.is_empty() {
         record_published(cx, payload, &reply, sent);
         return Ok(None);
@@ -85,8 +87,8 @@ fn record_published(
     }
     cx.leases.record_published(&payload.listings, sent, cx.now);
 
-    // The manifest no longer lists these revoked leases. Every process reads all revocations, so
-    // they must not be kept for the rest of a long TTL.
+    // The manifest no longer lists these revoked leases, so their revocations can expire soon.
+    // Adding them again with no time left shortens them, which saves every process reading them.
     add_revoked(cx, &payload.omitted_revoked, Duration::ZERO);
     record_replication(cx, reply, is_whole.then_some(payload.listings), sent);
 }

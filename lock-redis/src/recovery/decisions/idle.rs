@@ -1,9 +1,8 @@
 //! The regular check of a process that holds nothing, on a server without replicas.
 //!
 //! Such a process has no registry entry, and needs no heartbeat. It only reads the other processes'
-//! entries and manifests, so that it can still restore them after a data loss. A first lock does
-//! not wait for these reads. Each step returns the next [`IdleStep`], and is skipped unless it is
-//! due:
+//! entries and manifests, so that it can still restore them after a data loss. An operation may
+//! interrupt these reads. Each step returns the next [`IdleStep`], and is skipped unless it is due:
 //!
 //! ```text
 //! Registry ──> Epoch ──> Manifests ──> Done
@@ -91,6 +90,7 @@ pub(crate) fn begin(cx: &mut Context<'_>) -> IdleStep {
 fn read_live_entries(cx: &Context<'_>) -> Request {
     let registry = cx.environment.keyspace.registry();
     let server_time = cx.server.last_heartbeat.server_time(cx.now).unwrap_or_default();
+    // `(inf` leaves out the dummy entry that a Cluster's registry has.
     let args = vec![registry, server_time.to_string(), "(inf".to_owned(), "WITHSCORES".to_owned()];
     Request::Command("ZRANGEBYSCORE", args)
 }
@@ -168,6 +168,7 @@ impl IdleRead {
                 let head = cx.server.copies.head(&name).to_owned();
                 (name, ends, head)
             });
+            // Only a closed epoch extends its entries by a lag, and this one is open.
             let lag = Duration::ZERO;
             cx.server.copy_registry(entries.collect(), lag, self.start);
         }

@@ -9,7 +9,7 @@ use leasehold::Timestamp;
 use crate::recovery::leases::{Lease, Leases, Storage};
 
 /// Returns the first violated invariant. `confirmed_until` gives, for each shard, the time after
-/// which its grants are unconfirmed.
+/// which its grants are unconfirmed, or `None` if there is no such limit.
 pub(crate) fn broken_invariant(
     leases: &Leases,
     confirmed_until: impl Fn(usize) -> Option<Timestamp>,

@@ -31,8 +31,8 @@ pub(crate) fn granted(cx: &mut Context<'_>, id: LeaseId, grant: Grant) -> Result
 
 /// The work needed before a waiter can accept a grant from a message, if any.
 pub(crate) fn queued(cx: &mut Context<'_>, sent: Timestamp, ttl: Ttl) -> Result<Option<Reliance>> {
-    // This work registers the process. It signs off only if it has noted a TTL, and must do so even
-    // if it shuts down meanwhile.
+    // The following heartbeat may register this process. Note the TTL first: at shutdown, a process
+    // leaves the registry only if it has noted one.
     cx.leases.note_ttl(ttl.get());
     Reliance::if_needed(cx, Purpose::QueueEntry, sent, ttl.get() + GRANT_DELAY, Vec::new())
 }
@@ -67,6 +67,7 @@ pub(crate) fn renewed(
     }
 
     if kept.is_empty() {
+        // Otherwise the `Reliance` makes this check.
         cx.ensure_current()?;
         return Ok(Renewal { lost, reliance: None });
     }

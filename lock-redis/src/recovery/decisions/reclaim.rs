@@ -45,8 +45,8 @@ pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     let epoch = &cx.server.epoch;
     let mut claims = cx.leases.claim_held(shard, cx.now);
     if !epoch.is_settled() {
-        // A first replica or changed settings end an epoch only for this process. The server then
-        // has the same epoch as before, and has lost no data.
+        // The epoch may be new only to this process, as when the server gets its first replica or
+        // its settings change. The server has then lost no data.
         let has_kept_data = cx.server.has_settled_in(epoch.status.epoch_start);
         let lost_at = if has_kept_data { None } else { Some(epoch.began()) };
         claims.extend(cx.leases.claim_releasing(shard, cx.now, lost_at));
@@ -86,6 +86,7 @@ pub(crate) fn record_own(
         return Ok(());
     }
 
+    // A loss matters only if the holder has relied on the lease since the server may have lost it.
     for (own, reply) in claims.iter().zip(replies).filter(|(own, _)| own.state.was_used()) {
         // An error means that another lease has taken its place, or that it could not be stored.
         check_reply(cx, own, reply.unwrap_or(ReclaimReply::Lost));
@@ -118,7 +119,8 @@ fn check_reply(cx: &mut Context<'_>, own: &OwnClaim, reply: ReclaimReply) {
 
     // A lease that was released during its reclaim must be released again. An expired one needs no
     // release, and its id may be granted again.
-    if is_held && own.until > cx.now && cx.leases.decide_orphan_release(own.id, cx.now) {
+    let is_live = is_held && own.until > cx.now;
+    if is_live && cx.leases.decide_orphan_release(own.id, cx.now) {
         cx.notify(Notice::ReleaseOrphan { id: own.id, record: own.claim.record.clone() });
     }
 }
@@ -175,6 +177,7 @@ pub(super) fn request<'a>(
         args.extend(claim.args(state));
     }
 
+    // After the claims come the epoch's start, a flag for whether it is open, and its id.
     let is_open = if epoch.is_open() { "1" } else { "" };
     args.extend([epoch.status.epoch_start.to_string(), is_open.to_owned(), epoch.id.clone()]);
     Request::Script { op: Op::ReclaimLeases, keys, args }

@@ -78,6 +78,7 @@ pub(crate) struct Reliance {
     /// When the call that granted or extended the leases was sent.
     write_time: Timestamp,
     ttl: Duration,
+    /// The leases to list in the manifest. Empty if this process writes none.
     ids: Vec<LeaseId>,
     /// When this work began, which is when the response to that call had arrived.
     start: Timestamp,
@@ -117,6 +118,7 @@ impl Reliance {
         mut ids: Vec<LeaseId>,
     ) -> Self {
         if let Purpose::Grant(id) = purpose {
+            // The caller gets the lease only when an attempt succeeds.
             cx.leases.set_received(id, None);
         }
         if !cx.server.settings.publishes_manifest {
@@ -140,28 +142,32 @@ impl Reliance {
     /// The reason for the heartbeat that these leases need. `None` if earlier rounds have done what
     /// is needed.
     pub(crate) fn heartbeat_reason(&self, cx: &mut Context<'_>) -> Option<Reason> {
-        // A renewal's response may be read after the release, and must not undo a deregistration.
+        // A renewal's response may be read after the process has released everything and left the
+        // registry, which resets its longest TTL. It must not register again for that renewal.
         let has_signed_off = matches!(self.purpose, Purpose::Renewal)
             && cx.leases.longest_ttl_ever().is_zero()
             && !cx.has_leases();
         let lacks_entry = !has_signed_off && !cx.server.is_registered(self.start + self.ttl);
 
-        if !lacks_entry && !self.lacks_manifest(cx) {
-            // A heartbeat can still bring a confirmation by the replicas. Contact is recorded only
-            // on this path, and decides when a lease is given up (invariant 4), so keep the order.
-            if !cx.server.settings.setup.lets_replicas_confirm() {
-                return None;
-            }
-            let is_confirmed = self.record_contact_if_confirmed(cx);
-            let has_just_tried = cx.server.last_heartbeat.sent >= self.start;
-            if is_confirmed || has_just_tried {
-                return None;
-            }
+        // The last test has a side effect, so it must run only if nothing else needs a heartbeat.
+        if !lacks_entry && !self.lacks_manifest(cx) && !self.needs_replica_confirmation(cx) {
+            return None;
         }
 
         // Add the leases again, since a failed heartbeat may have taken them off the list.
         cx.server.writer.wanted.extend(&self.ids);
         Some(Reason::Grant(if has_signed_off { Duration::ZERO } else { self.ttl }))
+    }
+
+    /// Whether to send a heartbeat just so that the replicas can confirm the primary. If it is
+    /// confirmed already, the write is recorded as contact.
+    fn needs_replica_confirmation(&self, cx: &mut Context<'_>) -> bool {
+        if !cx.server.settings.setup.lets_replicas_confirm() {
+            return false;
+        }
+        let is_confirmed = self.record_contact_if_confirmed(cx);
+        let has_just_tried = cx.server.last_heartbeat.sent >= self.start;
+        !is_confirmed && !has_just_tried
     }
 
     /// Returns whether the primary is confirmed for these leases. If so, their write is recorded as

@@ -29,7 +29,7 @@ impl Leases {
         now: Timestamp,
         trusted_until: Timestamp,
     ) -> GivenUp {
-        self.give_up(shard, now, |lease| lease.coverage.on_replicas().max(trusted_until))
+        self.give_up(shard, now, |lease| Some(lease.coverage.on_replicas().max(trusted_until)))
     }
 
     /// Gives up the long leases that other processes may not have copied, once a new epoch may have
@@ -40,27 +40,26 @@ impl Leases {
         now: Timestamp,
         last_heartbeat: Timestamp,
     ) -> GivenUp {
+        let awaited_until = last_heartbeat + MAX_PREPUBLISHED_TTL;
         self.give_up(shard, now, |lease| {
-            if lease.ttl > MAX_PREPUBLISHED_TTL {
-                lease.coverage.copied_until.max(last_heartbeat + MAX_PREPUBLISHED_TTL)
-            } else {
-                Timestamp::MAX
-            }
+            let is_long = lease.ttl > MAX_PREPUBLISHED_TTL;
+            is_long.then_some(lease.coverage.copied_until.max(awaited_until))
         })
     }
 
-    /// Gives up each live lease on this server whose `safe_until` time has passed.
+    /// Gives up each live lease on this server whose `safe_until` time has passed. A lease without
+    /// such a time is never given up.
     fn give_up(
         &mut self,
         shard: usize,
         now: Timestamp,
-        safe_until: impl Fn(&Lease) -> Timestamp,
+        safe_until: impl Fn(&Lease) -> Option<Timestamp>,
     ) -> GivenUp {
         let mut given_up = GivenUp::default();
         let is_relied_on = |lease: &Lease| lease.is_live(shard, now) && lease.loss.is_none();
 
         for (id, lease) in self.all.iter_mut().filter(|(_, lease)| is_relied_on(lease)) {
-            let deadline = safe_until(lease);
+            let Some(deadline) = safe_until(lease) else { continue };
             if deadline <= now {
                 lease.loss = Some(Loss::Unconfirmed);
                 given_up.leases.push(*id);

@@ -21,7 +21,7 @@ pub(crate) enum ManifestGap {
     NewLease,
     /// The replicas may not have the manifest or the registry entry yet.
     Replication,
-    /// A grant, a change or a release.
+    /// The manifest lacks a grant, a change or a release.
     Change,
 }
 
@@ -32,6 +32,7 @@ impl Leases {
         shard: usize,
         now: Timestamp,
     ) -> impl Iterator<Item = (&LeaseId, &mut Lease)> {
+        // An outdated manifest counts as such until `finish_manifest`.
         if self.outdated.remove(&shard) {
             self.correcting.insert(shard);
         }
@@ -85,7 +86,8 @@ impl Leases {
         self.held_mut(listing.id).filter(|lease| lease.coverage.revision == listing.revision)
     }
 
-    /// Records that this server's replicas may get a registry entry that ends at `limit`.
+    /// Stops counting on this process's registry entry on the replicas beyond `limit`, because a
+    /// shorter one may replace it.
     pub(crate) fn limit_replicated_entry(&mut self, shard: usize, limit: Timestamp) {
         self.limit_replicated_entry_where(shard, limit, |_| true);
     }
@@ -94,6 +96,7 @@ impl Leases {
     pub(crate) fn forget_replicated_entry(&mut self, shard: usize, since: Timestamp) {
         // Wake the timer that gives up leases, which sleeps while all are covered.
         self.has_changed = true;
+        // A lease that its holder has not received yet counts as recent.
         let is_recent = |lease: &Lease| lease.received.is_none_or(|received| received >= since);
         self.limit_replicated_entry_where(shard, Timestamp::ORIGIN, is_recent);
     }

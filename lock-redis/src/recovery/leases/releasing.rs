@@ -26,7 +26,7 @@ pub(crate) struct Releasing {
     /// Whether to update the manifest with the release, because this was its last lease and the
     /// process may exit next.
     pub(crate) empties_manifest: bool,
-    /// The data needed to delete the record, if that is allowed.
+    /// Set if the release may simply delete the lock's record, which is still as it was granted.
     pub(crate) deletes: Option<AsGranted>,
     /// Whether the table has the lease.
     pub(crate) is_tracked: bool,
@@ -87,17 +87,18 @@ impl Leases {
         let Entry::Occupied(mut row) = self.all.entry(id) else { return ReleaseContext::default() };
         let lease = row.get_mut();
         let key = lease.key_set_of(key);
-        let is_early = match reply {
+        let is_gone_before_expiry = match reply {
             ReleaseReply::UnknownId { at } => lease.would_last(now(), at),
             _ => false,
         };
         let Some(release) = lease.state.release_mut() else { return ReleaseContext::default() };
 
+        // A retry can acknowledge the same key again.
         let is_first_response = release.pending.overlaps(key);
         let context = ReleaseContext {
             was_reclaimed: is_first_response && release.was_reclaimed,
             was_missed: lease.loss == Some(Loss::Missed),
-            is_early: is_first_response && is_early && !release.may_be_lost,
+            is_early: is_first_response && is_gone_before_expiry && !release.may_be_lost,
         };
 
         release.pending = release.pending.without(key);
@@ -110,7 +111,8 @@ impl Leases {
         let min_hold = lease.min_hold();
         self.recent_releases.push(lease, keys, min_hold);
 
-        // A minimum hold stays in the table, since it must be reclaimed too.
+        // A minimum hold stays in the table, since it must be reclaimed too. The first test only
+        // avoids reading the clock.
         if !min_hold.is_zero() && lease.min_hold_ends(now()).is_some() {
             return context;
         }
@@ -177,7 +179,7 @@ impl Lease {
     }
 
     /// Whether the lease would still be live without its release, both at the local time `now` and
-    /// at the server's time `at`. The token serves as the server's time of the grant.
+    /// at the server's time `at`. The token comes from the server's clock, so it dates the grant.
     fn would_last(&self, now: Timestamp, at: ServerTime) -> bool {
         let age = at.saturating_sub(self.token.get());
         now < self.until && age < micros(self.until.since(self.since))

@@ -43,7 +43,7 @@ impl CopiedEntry {
         self.prune();
     }
 
-    /// Replaces the head. The old one is kept if this copy has all its pieces.
+    /// Replaces the head. The old one becomes the fallback if this copy has all its pieces.
     pub(super) fn set_head(&mut self, head: String) {
         let previous = mem::replace(&mut self.head, head);
         if self.has_pieces_of(&previous) {
@@ -65,7 +65,8 @@ impl CopiedEntry {
         self.previous_head.is_none() && !self.is_complete()
     }
 
-    /// The head to upload to a server that has lost the registry.
+    /// The head to upload to a server that has lost the registry. That is the previous one while
+    /// the latest is incomplete, since [`prune`](Self::prune) drops it afterwards.
     pub(super) fn usable_head(&self) -> &str {
         match &self.previous_head {
             Some(previous) if self.has_pieces_of(previous) => previous,
@@ -79,6 +80,7 @@ impl CopiedEntry {
             return;
         }
 
+        // A head that names no pieces needs none of them.
         let first_needed = piece_numbers(&self.head).map(|numbers| *numbers.start());
         while first_needed.is_none_or(|needed| self.pieces.first_number() < needed) {
             if self.pieces.pop_first().is_none() {

@@ -1,5 +1,5 @@
-//! The methods of [`Registration`] for the background tasks in `node/watch.rs` and
-//! `node/timers.rs`, which send the heartbeats and run the timers between them.
+//! The methods of [`Registration`] for the loops that `node/background.rs` starts. Those loops send
+//! the heartbeats, run the timers between them, and watch for a failover.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,8 +19,10 @@ use crate::{
 };
 
 impl Registration {
-    /// Fires a timer, and notifies the holders that must stop. Returns any other action, the latest
-    /// time to fire again, and a receiver for the next change of a lease.
+    /// Fires a timer, and notifies the holders whose leases it has given up.
+    ///
+    /// Returns the action that the caller must run, if any, and when to fire again: by the returned
+    /// time, or after the receiver reports a changed lease.
     pub(crate) fn fire_timer(
         &self,
         timer: Timer,

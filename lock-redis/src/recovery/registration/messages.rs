@@ -40,7 +40,8 @@ impl Registration {
     pub(crate) fn note_entry(&self, change: EntryChange) {
         let lacks_pieces = self.with(|server, _| {
             let is_from_this_server = change.epoch_start == server.last_heartbeat.epoch_start;
-            if !is_from_this_server || change.name == self.settings.name {
+            let is_own_entry = change.name == self.settings.name;
+            if !is_from_this_server || is_own_entry {
                 return false;
             }
             server.copies.apply(change, self.now())

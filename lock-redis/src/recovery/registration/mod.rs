@@ -80,6 +80,7 @@ impl Registration {
             SHORTEST_QUARANTINE
         };
 
+        // One random number gives both this process's id in the registry and its channels.
         let random_hex = config.runtime.lease_id().expose_hex();
         let (id, spare_hex) = random_hex.split_at(16);
         let holder =
@@ -133,7 +134,8 @@ impl Registration {
         self.process.with(|state| state.leases.has_any(self.settings.shard, self.now()))
     }
 
-    /// Ends this epoch for this process, though the server may still be in it.
+    /// Makes this process leave the epoch, so that its responses no longer count and its
+    /// connections are replaced. The server may still be in that epoch.
     pub(crate) fn end(&self, epoch: &Epoch) {
         self.with(|server, _| {
             if server.epoch.is_current(epoch.number()) {
@@ -156,7 +158,8 @@ impl Registration {
         })
     }
 
-    /// Whether this process writes manifests. It does not under a full quarantine.
+    /// Whether this process writes manifests. With `full_quarantine`, a new epoch outlasts every
+    /// lease instead.
     pub(crate) fn publishes_manifest(&self) -> bool {
         self.settings.publishes_manifest
     }

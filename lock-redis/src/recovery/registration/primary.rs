@@ -70,8 +70,9 @@ impl Registration {
         })
     }
 
-    /// Whether the epoch that another server has `stored` began after the one of this process. It
-    /// counts only if its id begins with `id_prefix`, as those of that server do.
+    /// Whether another server's epoch began after the one that this process is in. `stored` is the
+    /// value of that server's epoch key. It is ignored unless its id begins with that server's
+    /// `id_prefix`, since a replica inherits the key from its primary.
     pub(crate) fn is_later_epoch(&self, id_prefix: &str, stored: &Value) -> bool {
         let start = stored_start(id_prefix, stored);
         let own_start = self.with(|server, _| server.last_heartbeat.epoch_start);

@@ -38,19 +38,20 @@ impl Registration {
         self.with(|server, _| server.epoch.status.awaited_sample.clone())
     }
 
-    /// Waits until the quarantine is over. False if that is not before `until`.
+    /// Waits until the quarantine is over, but not beyond `until`. Returns whether it is over.
     pub(crate) async fn wait_until_open(&self, until: Timestamp) -> bool {
         self.wait_for(until, |state| *state == QuarantineState::Over).await
     }
 
-    /// Waits until the quarantine ends, unless the server awaits other processes, so that the first
-    /// lock on a new server is granted. `until` is the usual deadline for this wait.
+    /// Waits for the end of a quarantine that awaits no other process, so that the first lock on a
+    /// new server is granted. The deadline `until` is extended for a slow server or a failover.
     pub(crate) async fn wait_for_short_quarantine(&self, until: Timestamp) {
         let until = self.with(|server, _| server.short_quarantine_ends(until, self.now()));
         self.wait_for(until, |state| *state != QuarantineState::EndsSoon).await;
     }
 
-    /// Waits until the quarantine is over, provided that it is going to end by `latest`.
+    /// Waits for the end of any quarantine, even one that awaits other processes. Gives up as soon
+    /// as it is known to last beyond `latest`.
     pub(crate) async fn outlast_quarantine(&self, latest: Timestamp) {
         // The quarantine's end is known only once the other processes have uploaded the absent
         // ones' manifests.
@@ -72,7 +73,7 @@ impl Registration {
         matches!(waited, Some(Ok(_)))
     }
 
-    /// Waits until leases may be extended. False if that is not before `until`.
+    /// Waits until leases may be extended, but not beyond `until`. Returns whether they may.
     pub(crate) async fn wait_to_extend(&self, until: Timestamp) -> bool {
         let mut quarantine_state = self.quarantine_state.subscribe();
         loop {

@@ -19,11 +19,14 @@ use crate::recovery::decisions::{
 };
 
 impl Session<'_> {
-    /// Sends the regular heartbeat, and then does the work that can wait. The heartbeat is left out
-    /// if this process has reported to a new epoch after `due`.
-    pub(crate) async fn periodic_heartbeat(self, due: Option<Timestamp>) -> Result<()> {
-        let has_just_reported = match due {
-            Some(due) => self.with(|cx| cx.server.epoch.has_just_settled(due)),
+    /// Sends the regular heartbeat, and then does the work that can wait. The heartbeat is skipped
+    /// if this process has reported to a new, still closed epoch since `unless_reported_after`.
+    pub(crate) async fn periodic_heartbeat(
+        self,
+        unless_reported_after: Option<Timestamp>,
+    ) -> Result<()> {
+        let has_just_reported = match unless_reported_after {
+            Some(instant) => self.with(|cx| cx.server.epoch.has_just_settled(instant)),
             None => false,
         };
         if !has_just_reported {
@@ -40,8 +43,8 @@ impl Session<'_> {
         let request = self.with(epoch_check::request);
         let is_healthy = match self.send(request).await {
             Ok(length) if self.with(|cx| epoch_check::is_unchanged(cx, &length)) => true,
-            // The epoch looks different: send a heartbeat now. The periodic one would ask the
-            // Sentinels first, which may be silent.
+            // The epoch looks different: send a heartbeat from here. The background loop would ask
+            // the Sentinels first, which may be silent.
             Ok(_) => self.renew_entry().await.is_ok(),
             Err(_) => false,
         };
@@ -59,7 +62,8 @@ impl Session<'_> {
         }
     }
 
-    /// Renews the registry entry. An idle process only reads, and yields to other rounds.
+    /// Renews the registry entry with a heartbeat. An *idle* process holds nothing and has no
+    /// entry, so it only reads the registry, and lets other rounds interrupt that.
     async fn renew_entry(self) -> Result<()> {
         loop {
             // Wait for the lock without interrupting: two idle reads would interrupt each other for

@@ -25,8 +25,8 @@ impl<'a> Session<'a> {
     /// Prepares a new connection to a server in the epoch with this id. Nothing else uses the
     /// connection before the server knows all leases of this process.
     ///
-    /// The server may have stored the epoch under an earlier id, which begins with `id_prefix`. A
-    /// successful heartbeat that was sent after `since` is not repeated.
+    /// `id_prefix` is the part of the id that stays the same when a replica attaches. If a
+    /// successful heartbeat was sent after `since`, no further one is needed.
     pub(crate) async fn connect(
         mut self,
         id: &str,
@@ -58,16 +58,19 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Writes the manifest.
+    /// Sends a report, so that the server has the current manifest.
     pub(crate) async fn publish(self) -> Result<()> {
         self.report_if(&self.lock_round().await?, |_| Some(Reason::Update)).await
     }
 
-    /// Ends the epoch if the server was flushed before this instant.
-    pub(crate) async fn detect_flush(self, before: Timestamp) -> Result<()> {
+    /// Sends a report, whose heartbeat ends the epoch if the server was flushed. None is needed if
+    /// a heartbeat was sent after `suspected_at`.
+    pub(crate) async fn detect_flush(self, suspected_at: Timestamp) -> Result<()> {
         let guard = self.lock_round().await?;
-        self.report_if(&guard, |cx| cx.lacks_heartbeat_since(before).then_some(Reason::Update))
-            .await
+        self.report_if(&guard, |cx| {
+            cx.lacks_heartbeat_since(suspected_at).then_some(Reason::Update)
+        })
+        .await
     }
 
     /// Sends a report if there is still a reason, since an earlier holder of the round lock may

@@ -37,8 +37,8 @@ pub(crate) struct KnownEpoch {
     /// When the epoch first became [settled](Phase::Settled). All later grants come from this
     /// epoch.
     pub(crate) settled_at: Option<Timestamp>,
-    /// The server time at which the replicas first confirmed this primary. Sentinel counts the old
-    /// primary as a replica, so it has served no client since.
+    /// With Sentinel, the server time at which all replicas first confirmed this primary. The old
+    /// primary is one of those replicas, so it has served no client since.
     pub(crate) followed_from: Option<ServerTime>,
     /// How many leases this process has reclaimed in the epoch.
     pub(crate) reclaimed_count: usize,
@@ -64,9 +64,10 @@ pub(crate) enum Phase {
 /// How an epoch relates to the process's previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The first epoch, or one after a restart or a failover.
+    /// The first epoch, one after a restart or a failover, or one that follows a closed epoch of
+    /// the same server.
     New,
-    /// The server is the same, and may have been flushed.
+    /// The server is the same, and was open. It may have been flushed since.
     SameServer,
     /// The previous epoch began later than this one. Other holders are returning from it too.
     Back,
@@ -108,7 +109,8 @@ pub(crate) struct EpochStatus {
 }
 
 impl EpochStatus {
-    /// Reads the response to a heartbeat that was sent at `sent`. It has arrived `now`.
+    /// Reads the response to a heartbeat that was sent at `sent`, and has arrived `now`. In the
+    /// response, a time of 0 stands for none.
     pub(crate) fn from_reply(
         reply: &Registered,
         epoch_key: String,
@@ -147,6 +149,11 @@ impl EpochStatus {
         }
     }
 
+    /// The latest end of the quarantine as the server stores it, with 0 for an open epoch.
+    pub(crate) fn closed_until_or_zero(&self) -> ServerTime {
+        self.closed_until.unwrap_or(0)
+    }
+
     /// How old the epoch was when the server responded.
     pub(crate) const fn age(&self) -> Duration {
         let Some(responded_at) = self.responded_at else { return Duration::ZERO };
@@ -167,7 +174,7 @@ impl EpochStatus {
 /// Decodes a process's name in the registry, `<id> <holder>`, into a holder.
 pub(crate) fn decode_holder(name: &str) -> Holder {
     Holder::decode(match name.split_once(' ') {
-        // `UNNAMED` in `scripts/heartbeat/fleet.lua`.
+        // The id 0 marks the placeholder `UNNAMED` of `scripts/heartbeat/fleet.lua`.
         Some(("0", _)) => "processes of a large fleet whose names were lost",
         Some((_id, holder)) => holder,
         None => name,
@@ -227,7 +234,7 @@ impl KnownEpoch {
 
     /// What this process knows of the epoch, as an argument of the heartbeat script: the epoch's
     /// start once the server has responded, and until then how this process came to the epoch.
-    pub(crate) fn knowledge_arg(&self) -> String {
+    pub(crate) fn known_epoch_arg(&self) -> String {
         if self.has_response() {
             return self.status.epoch_start.to_string();
         }

@@ -1,7 +1,8 @@
 //! [`LastHeartbeat`]: what the last successful heartbeat has shown about a server.
 //!
 //! It is kept when the server begins a new epoch. So this process can tell whether a new epoch is
-//! earlier or later than the last one, and whether the server's clock has gone back.
+//! earlier or later than the last one, and whether the server's clock has gone back. For the first
+//! comparison, [`stored_start`] parses the epoch that a server has stored.
 
 use std::time::Duration;
 
