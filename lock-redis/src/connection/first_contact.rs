@@ -4,7 +4,7 @@
 //! reply takes four round trips, so the total time can't tell them apart early. But a distant
 //! server completes each step of the connection setup in time, and each such step extends the wait.
 //!
-//! The dialer reports the steps to [`FirstContact`], and `startup.rs` waits on it.
+//! The dialer reports the steps to [`FirstContact`], and `startup/lazy.rs` waits on it.
 
 use std::{future::poll_fn, pin::Pin, time::Duration};
 

@@ -45,7 +45,7 @@ impl ScriptState {
 }
 
 impl Connection {
-    /// Runs a script, and uploads it if the server lacks it.
+    /// Runs a script. Unlike [`start`](Self::start), this retries if the server lacks the script.
     pub(crate) fn run<'a>(
         &'a self,
         op: Op,
@@ -68,8 +68,8 @@ impl Connection {
             _ => return self.call(op, keys, args),
         };
 
-        // Each record is declared with a key that never exists. The server then rejects the whole
-        // call while the slot is migrating.
+        // Each record is declared with a second Redis key. `Keyspace::declared_names` explains how
+        // that keeps a script from failing halfway while its slot is migrating.
         let mut declared: Vec<_> =
             keys.iter().flat_map(|key| keyspace.declared_names(key.as_ref())).collect();
         if let Some(first) = keys.first() {

@@ -3,6 +3,9 @@
 //! Keepalive probes cover an idle connection. The *ACK timeout* covers one that has sent data: the
 //! kernel drops the connection if that data stays unacknowledged for too long. This also keeps a
 //! request from arriving long after its caller has given up.
+//!
+//! Both derive from the `user_timeout` setting, which is named after `TCP_USER_TIMEOUT`, Linux's
+//! option for the ACK timeout.
 
 use std::{io, time::Duration};
 
@@ -23,8 +26,8 @@ use tokio::net::{TcpStream, lookup_host};
 /// only slow still acknowledges what it receives.
 const DEFAULT_ACK_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// The options for all connections, including those that the `redis` crate opens. On a system
-/// without an ACK timeout, unacknowledged data is at least dropped when the connection is closed.
+/// The options in the `redis` crate's format. That crate applies all of them to the connections
+/// that it opens. [`connect`] applies them too, but computes its own ACK timeout.
 pub(super) fn settings(user_timeout: Duration) -> TcpSettings {
     // The kernel counts whole seconds, and refuses zero.
     let interval = (user_timeout / 3).max(Duration::from_secs(1));
@@ -34,6 +37,7 @@ pub(super) fn settings(user_timeout: Duration) -> TcpSettings {
     #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
     let tcp = tcp.set_user_timeout(user_timeout);
     #[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
+    // Without an ACK timeout, unacknowledged data is at least dropped when the connection closes.
     let tcp = tcp.set_linger_time(Duration::ZERO);
     tcp
 }
@@ -61,7 +65,7 @@ pub(super) async fn connect(
         socket.set_tcp_keepalive(keepalive)?;
     }
     let handshake_time = clock.now().since(began);
-    drop_unacknowledged(&socket, ack_timeout(user_timeout, handshake_time))?;
+    set_ack_timeout(&socket, ack_timeout(user_timeout, handshake_time))?;
     Ok(stream)
 }
 
@@ -76,13 +80,13 @@ pub(super) fn ack_timeout(user_timeout: Timeout, handshake_time: Duration) -> Du
 }
 
 #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
-fn drop_unacknowledged(socket: &SockRef<'_>, after: Duration) -> io::Result<()> {
+fn set_ack_timeout(socket: &SockRef<'_>, after: Duration) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(after))
 }
 
 /// On these systems, the kernel drops unacknowledged data only when the connection is closed.
 #[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
-fn drop_unacknowledged(socket: &SockRef<'_>, _after: Duration) -> io::Result<()> {
+fn set_ack_timeout(socket: &SockRef<'_>, _after: Duration) -> io::Result<()> {
     socket.set_linger(Some(Duration::ZERO))
 }
 

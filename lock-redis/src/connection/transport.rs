@@ -1,7 +1,8 @@
 //! Opens the byte stream to a server: TCP, TLS, a Unix socket, or a socket of the simulator.
 //!
-//! The dialer uses it for connections and for knocks. A *knock* sends a few bytes without any
-//! handshake, only to see whether the server reacts.
+//! The dialer uses such a stream in two ways. [`Transport::connect`] hands it to the `redis` crate,
+//! which logs in. [`Transport::knock`] sends a *knock*: a few bytes without any handshake, only to
+//! see whether the server reacts.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -91,8 +92,10 @@ impl Transport {
         Ok((connection, driver.boxed()))
     }
 
-    /// Sends a few bytes on a bare connection, and waits until the peer responds or closes it.
-    /// Closing the write half instead would not do: some proxies react to that themselves, and
+    /// Sends a few bytes on a bare connection, and waits until the peer responds or closes it. It
+    /// can't use [`open`](Self::open), which would perform the TLS handshake.
+    ///
+    /// Only closing the write half would be simpler, but some proxies react to that themselves, and
     /// some ignore it.
     pub(super) async fn knock(
         &self,

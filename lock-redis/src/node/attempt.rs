@@ -140,7 +140,8 @@ impl Attempt {
 }
 
 impl Progress {
-    /// When the attempt counts as hung, unless it reports again before then.
+    /// When the attempt counts as hung, unless it reports again before then. One that has
+    /// ended never does.
     pub(super) fn hung_at(&self) -> Timestamp {
         match self {
             Self::Running { reported_at } => *reported_at + PROGRESS_TIMEOUT,

@@ -7,8 +7,8 @@
 //!   has lost data, is no longer the primary, or has stopped responding.
 //! - [`keep_querying_voters`] asks the other primaries of a Cluster whether this one was replaced.
 //!
-//! A replaced primary may simply be silent. While an epoch check or a heartbeat (`watch.rs`) awaits
-//! its response, the other methods here therefore look for the new primary.
+//! A replaced primary may simply be silent. So the other methods here look for a new primary while
+//! an epoch check or a heartbeat (`heartbeat.rs`) awaits its response.
 
 use std::{
     pin::{Pin, pin},
@@ -57,6 +57,7 @@ async fn repeat_while_holding(
                 check(&node).await;
                 drop(node);
             }
+            // It holds none, so sleep until that may have changed.
             Some(mut lease_changes) => {
                 drop(node);
                 lease_changes.changed().await.ok()?;
@@ -80,8 +81,9 @@ impl Node {
         drop(self.try_link(FIRST_LANE));
     }
 
-    /// Asks the primaries that vote in a failover. That is needed only if the successor that they
-    /// elect would not wait for this process's last confirmation of the old primary to expire.
+    /// Asks the *voters*, the other primaries of a Cluster, to confirm that this one is still the
+    /// primary. Frequent queries are needed only if the Cluster can fail over so quickly that a
+    /// confirmation is valid for just a short window.
     async fn query_voters(&self) {
         if let Some(registration) = self.registration()
             && self.connector.resolver().has_short_window()
@@ -90,15 +92,16 @@ impl Node {
         }
     }
 
-    /// Runs beside a request on `link`. If the response is unusually late, this looks up the
-    /// primary repeatedly, until the connection ends. The connections to the other Cluster nodes
-    /// may be dead too, and a lookup then replaces them.
+    /// Runs beside a request on `link`, and looks up the primary while the response is late, until
+    /// the connection ends. One lookup is not enough: it may only find that the connections to the
+    /// other Cluster nodes are dead too, and replace them.
     async fn look_up_primary_while_late(&self, link: &Link) {
         let mut delay = PROBE_DELAY;
         while !link.has_ended() {
             self.connector.runtime().sleep(delay).await;
-            let is_usually_faster = link.commands().detector().is_suspicious(PROBE_DELAY);
-            if is_usually_faster {
+            // On a connection that is always slow, the delay means nothing.
+            let is_unusually_late = link.commands().detector().is_suspicious(PROBE_DELAY);
+            if is_unusually_late {
                 drop(self.connector.resolver().resolve(self.connector.address()).await);
             }
             delay = LOOKUP_INTERVAL;

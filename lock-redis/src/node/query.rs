@@ -3,6 +3,9 @@
 //! During a quarantine, the server may not have its lost leases back yet, so a query could report a
 //! held key as free. Each query therefore returns the stored state of the epoch too. A response
 //! that depends on missing leases counts only if that [`EpochState`] was open.
+//!
+//! [`Link::split_query`] parses that state, and [`Link::check_response`] judges the response. If
+//! the epoch was not open, [`Link::quarantine`] asks recovery how long the caller must wait.
 
 use std::time::Duration;
 
@@ -40,6 +43,7 @@ impl Link {
         match value.as_sequence() {
             // The script could not read the stored state, or there is no quarantine.
             Some([reply, _now]) => Ok((reply, self.known_epoch_state())),
+            // An optional fourth element is the end of the wait for absent processes.
             Some([reply, now, stored, optional @ ..]) => {
                 let (Some(now), Some(stored)) = (number(now), text(stored)) else {
                     return Err(unexpected_reply(value));
@@ -81,8 +85,8 @@ impl Link {
             Ok(Some(remaining)) => Ok(remaining),
             // The epoch has opened since the query ran.
             Ok(None) => Err(RetryCause::Outdated.error()),
-            // A user who may only read can neither begin an epoch nor open it. Its queries would
-            // fail with this error for as long as no other process is connected.
+            // A user who may only read can neither begin an epoch nor open it. Without this
+            // fallback, its queries would fail for as long as no other process is connected.
             Err(error) if error.kind() == ErrorKind::Denied => Ok(seen_by_query),
             Err(error) => Err(error.with_effect(Effect::None)),
         }
@@ -109,9 +113,11 @@ impl Link {
             StoredState::OpenedByOperator => EpochState::Open,
             StoredState::Open { id } if id == epoch.id() => EpochState::Open,
             StoredState::Closed { id, until } => {
-                // A process that only sends queries does not store that a quarantine is over.
+                let is_current_epoch = id == epoch.id();
                 let is_over = until <= now && awaited_until == NOBODY_AWAITED;
-                if id == epoch.id() && is_over && self.only_queries() && epoch.is_open() {
+                // A process that only sends queries does not store that a quarantine is over. So
+                // the stored state stays closed, and what this process has seen counts instead.
+                if is_current_epoch && is_over && self.only_queries() && epoch.is_open() {
                     return EpochState::Open;
                 }
                 not_open_until(until.max(awaited_until))

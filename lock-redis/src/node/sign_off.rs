@@ -8,8 +8,8 @@ use leasehold::{Result, Timestamp};
 
 use super::server::Node;
 
-/// A sign-off is retried until the server has been unreachable for this long. A shutdown may then
-/// begin another sign-off.
+/// For how long a sign-off is retried. If the server is already unreachable, this counts from the
+/// start of the outage.
 const SIGN_OFF_TIMEOUT: Duration = Duration::from_millis(1_500);
 const SIGN_OFF_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -20,8 +20,8 @@ impl Node {
         let until = self.unreachable_since().unwrap_or(now) + SIGN_OFF_TIMEOUT;
         self.send_heartbeat_with_retries(until).await?;
 
-        // A heartbeat removes an entry only if the process knows when that entry expires. If the
-        // response to an earlier heartbeat was lost, the process has learned that only now.
+        // The entry may have survived: to remove it, the process must know when it expires. If the
+        // response to an earlier heartbeat was lost, it has learned that only from the one above.
         if self.registration().is_some_and(|registration| registration.has_needless_entry()) {
             self.send_heartbeat_with_retries(until).await?;
         }
@@ -34,6 +34,7 @@ impl Node {
         let runtime = self.connector.runtime();
         let unless_reported_after = None;
         loop {
+            // Only the loop in `watch.rs` needs this output.
             let mut unused_connection_end = None;
             match self.check_server(unless_reported_after, &mut unused_connection_end).await {
                 Err(error) if error.is_retryable() && runtime.now() < until => {

@@ -57,14 +57,14 @@ async fn leads_to_successor(
         return Ok(false);
     }
 
-    // Only a prefix of the id identifies an epoch. The rest changes when a replica attaches.
     let Some(id) = info.epoch_id() else { return Ok(false) };
-    let id_prefix = info.stem_of(&id);
-    if link.epoch().id().starts_with(id_prefix) {
+    // The stem is the part of the id that stays the same throughout an epoch.
+    let stem = info.stem_of(&id);
+    if link.epoch().id().starts_with(stem) {
         return Ok(false);
     }
 
     let read_epoch = redis::cmd("GET").arg(link.keyspace().epoch()).clone();
     let stored_epoch = socket.commands.query(&read_epoch).await.map_err(error::connecting)?;
-    Ok(registration.is_later_epoch(id_prefix, &stored_epoch))
+    Ok(registration.is_later_epoch(stem, &stored_epoch))
 }

@@ -1,12 +1,17 @@
 //! The background loops that do recovery's work between heartbeats.
 //!
-//! Most of it concerns *manifests*. A manifest lists the leases of a process, and the other
-//! processes keep a copy, so that they can reclaim those leases if that process is absent. Each
-//! loop holds its node only while it works, and returns `None` once the node is dropped.
+//! - [`run_timer`] writes this process's *manifest*, the list of its leases, or has the primary
+//!   confirmed, whenever recovery finds that due.
+//! - [`keep_confirming_primary`] lets the replicas confirm the primary while the Sentinels don't.
+//! - [`keep_reading_manifests`] copies the manifests of other processes, so that this one can
+//!   reclaim their leases if they are absent.
+//!
+//! Each loop holds its node only while it works, and returns `None` once the node is dropped.
 
 use std::sync::Weak;
 
-use leasehold::{observe, timeout_at};
+use futures::FutureExt as _;
+use leasehold::{Result, observe, timeout_at};
 
 use super::server::{FIRST_LANE, Node};
 use crate::{
@@ -15,13 +20,21 @@ use crate::{
 };
 
 impl Node {
-    /// Writes the manifest of this process now. If that fails, its timer tries again in a moment.
+    /// Writes the manifest now, if this process publishes one. A failure is only logged, since
+    /// [`run_timer`] tries again in a moment.
     pub(crate) async fn update_manifest(&self) {
         if self.registration().is_some_and(|registration| registration.publishes_manifest())
-            && let Err(error) = self.write_manifest().await
+            && let Err(error) = self.send_manifest_heartbeat().await
         {
             observe::debug!(%error, "the manifest was not updated");
         }
+    }
+
+    /// Sends an extra heartbeat, which also writes the manifest.
+    async fn send_manifest_heartbeat(&self) -> Result<()> {
+        let link = self.first_link().await?;
+        let Some(session) = link.session() else { return Ok(()) };
+        session.publish().boxed().await
     }
 }
 
@@ -64,8 +77,8 @@ pub(super) async fn keep_confirming_primary(weak: Weak<Node>) -> Option<()> {
         let now = runtime.now();
         let wake_at = match node.registration()?.replicas_need_heartbeat() {
             Some(due) if due <= now => {
-                // The manifest is written by a heartbeat. The regular one deals with a failure.
-                let _failed = node.write_manifest().await;
+                // Errors are left to the regular heartbeat in `watch.rs`.
+                let _result = node.send_manifest_heartbeat().await;
                 now + REPLICA_HEARTBEAT_INTERVAL
             }
             Some(due) => due,

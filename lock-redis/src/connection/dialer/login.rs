@@ -3,7 +3,7 @@
 //! A server gets the credentials from the provider if there is one, and otherwise those in the URL.
 //! A Sentinel may want none, its own, or those of the server, which [`Dialer::open_sentinel`] finds
 //! out by trying. Here a *login* is the `redis` crate's [`RedisConnectionInfo`]: user, password,
-//! database and protocol.
+//! database and protocol. [`split_login`] decides which parts of it that crate sends.
 
 use leasehold::{Effect, Error, ErrorKind, Result, timeout_at};
 use leasehold_net::{explain_rejected_password, expose_credentials};
@@ -45,7 +45,7 @@ impl Dialer {
     pub(crate) fn user(&self) -> &str {
         match self.credentials {
             Some(_) => "<user>",
-            None => self.info.redis_settings().username().unwrap_or("default"),
+            None => self.url_settings.redis_settings().username().unwrap_or("default"),
         }
     }
 
@@ -77,7 +77,8 @@ impl Dialer {
         address: &ConnectionAddr,
         command: &Cmd,
     ) -> Result<Socket> {
-        let connect = |protocol| self.connect(address, Peer::Sentinel(login, protocol), None);
+        let connect =
+            |protocol| self.open_within_timeout(address, Peer::Sentinel(login, protocol), None);
         // RESP3 is preferred, since the response to its `HELLO` shows why a client is rejected.
         let socket = match connect(ProtocolVersion::RESP3).await {
             // Redis 5 has no `HELLO`.
@@ -94,8 +95,8 @@ impl Dialer {
     }
 
     pub(super) async fn login_for(&self, peer: Peer) -> Result<RedisConnectionInfo> {
-        let Peer::Sentinel(login, protocol) = peer else { return self.server_login().await };
-        let login = match (login, &self.sentinel_credentials) {
+        let Peer::Sentinel(choice, protocol) = peer else { return self.server_login().await };
+        let login = match (choice, &self.sentinel_credentials) {
             // A Sentinel has no databases to select.
             (SentinelLogin::SameAsServer, _) => self.server_login().await?.set_db(0),
             (SentinelLogin::Own, Some(credentials)) => {
@@ -108,7 +109,7 @@ impl Dialer {
 
     /// The login for a server, with the current credentials.
     pub(super) async fn server_login(&self) -> Result<RedisConnectionInfo> {
-        let from_url = self.info.redis_settings().clone();
+        let from_url = self.url_settings.redis_settings().clone();
         let Some(provider) = &self.credentials else { return Ok(from_url) };
 
         let until = self.runtime.now() + self.connection_timeout.get();
@@ -166,9 +167,10 @@ pub(super) fn split_login(login: RedisConnectionInfo) -> (RedisConnectionInfo, V
         commands.push(redis::cmd("SELECT").arg(login.db()).clone());
     }
 
-    // For a user without a password, the crate sends no `AUTH`, and stays the default user. This
-    // `AUTH` comes last: in a URL that lacks its colon, the "user" is really the password, and the
-    // server would log it.
+    // For a user without a password, the crate sends no `AUTH`, and stays the default user.
+    //
+    // This `AUTH` comes last, so that a server which requires a password fails an earlier step. In
+    // `redis://secret@host`, the "user" is really the password, and the server would log it.
     if let Some(user) = login.username()
         && user != "default"
         && login.password().is_none()

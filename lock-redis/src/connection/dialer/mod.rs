@@ -62,7 +62,7 @@ pub(crate) type Messages = mpsc::UnboundedReceiver<Msg>;
 /// The settings and observations that all connections of a backend share.
 pub(crate) struct Dialer {
     /// The settings from the URL, with its first address.
-    info: ConnectionInfo,
+    url_settings: ConnectionInfo,
     transport: Transport,
     credentials: Option<CredentialsProvider>,
     sentinel_credentials: Option<Credentials>,
@@ -94,11 +94,11 @@ impl Dialer {
         config: &RedisConfig,
         held_leases: Weak<dyn HeldLeases>,
     ) -> Result<Arc<Self>> {
-        let info = connection_info(config)?;
+        let url_settings = connection_info(config)?;
         let transport = Transport::new(config)?;
         let sentinel_credentials = config.sentinel_credentials()?;
 
-        let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
+        let is_tls = matches!(url_settings.addr(), ConnectionAddr::TcpTls { .. });
         // The simulator charges a handshake for each connection, so it counts as TLS.
         let has_costly_handshakes = is_tls || config.machine.is_some();
         // A connection without TLS may lead to a sidecar.
@@ -107,7 +107,7 @@ impl Dialer {
         let step_timeout = config.response_timeout.get().min(PROBE_DELAY);
 
         Ok(Arc::new_cyclic(|weak_self| Self {
-            info,
+            url_settings,
             transport,
             credentials: config.credentials.clone(),
             sentinel_credentials,
@@ -134,7 +134,7 @@ impl Dialer {
         address: &ConnectionAddr,
         messages: Option<mpsc::UnboundedSender<Msg>>,
     ) -> Result<Socket> {
-        self.connect(address, Peer::Server, messages).await
+        self.open_within_timeout(address, Peer::Server, messages).await
     }
 
     /// Fetches the credentials, and returns the rest of [`open`](Self::open) without a timeout.
@@ -144,19 +144,20 @@ impl Dialer {
         messages: Option<mpsc::UnboundedSender<Msg>>,
     ) -> Result<BoxFuture<'_, Result<Socket>>> {
         let login = self.server_login().await?;
-        Ok(self.connect_with(address, Peer::Server, login, messages))
+        Ok(self.open_without_timeout(address, Peer::Server, login, messages))
     }
 
     pub(crate) fn is_tls(&self) -> bool {
-        matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
+        matches!(self.url_settings.addr(), ConnectionAddr::TcpTls { .. })
     }
 
-    /// Whether a reconnection keeps its handshake beyond the `connection_timeout`: with TLS and the
-    /// default timeout, once a connection has shown that the port is right.
+    /// Whether a reconnection keeps its TLS handshake beyond the `connection_timeout`, since
+    /// starting over would add to the load of a busy server.
     pub(crate) fn keeps_slow_handshake(&self) -> bool {
-        self.has_costly_handshakes
-            && matches!(self.connection_timeout, Timeout::Default(_))
-            && self.has_connected()
+        // A timeout that the application has set is always respected.
+        let has_default_timeout = matches!(self.connection_timeout, Timeout::Default(_));
+        // Before the first connection, a handshake may hang because the port has no TLS.
+        self.has_costly_handshakes && has_default_timeout && self.has_connected()
     }
 
     fn has_connected(&self) -> bool {
@@ -177,7 +178,7 @@ impl Dialer {
     }
 
     /// Connects and logs in, within the `connection_timeout`.
-    fn connect<'a>(
+    fn open_within_timeout<'a>(
         &'a self,
         address: &'a ConnectionAddr,
         peer: Peer,
@@ -186,7 +187,7 @@ impl Dialer {
         Box::pin(async move {
             let login = self.login_for(peer).await?;
             let password = login.password().unwrap_or_default().to_owned();
-            let connecting = self.connect_with(address.clone(), peer, login, messages);
+            let connecting = self.open_without_timeout(address.clone(), peer, login, messages);
             let result = self.within_timeout(connecting).await?;
             result.map_err(|error| self.explain_wrong_password(error, &password))
         })
@@ -205,8 +206,8 @@ impl Dialer {
         })
     }
 
-    /// Connects with this login, however long that takes.
-    fn connect_with(
+    /// Connects with this login, and reports each step to [`FirstContact`].
+    fn open_without_timeout(
         &self,
         address: ConnectionAddr,
         peer: Peer,
@@ -214,12 +215,12 @@ impl Dialer {
         messages: Option<mpsc::UnboundedSender<Msg>>,
     ) -> BoxFuture<'_, Result<Socket>> {
         Box::pin(async move {
-            let connecting = pin!(self.open_socket(address, peer, login, messages));
+            let connecting = pin!(self.connect_and_log_in(address, peer, login, messages));
             self.first_contact.track_steps(connecting).await.map_err(error::connecting)
         })
     }
 
-    async fn open_socket(
+    async fn connect_and_log_in(
         &self,
         address: ConnectionAddr,
         peer: Peer,
@@ -232,7 +233,7 @@ impl Dialer {
         if login.protocol().supports_resp3() {
             config = config.set_push_sender(push_handler);
         }
-        let info = self.info.clone().set_addr(address.clone()).set_redis_settings(login);
+        let info = self.url_settings.clone().set_addr(address.clone()).set_redis_settings(login);
 
         let began = self.real_time.now();
         let (connection, driver) = self.transport.connect(info, config).await?;
@@ -253,6 +254,7 @@ impl Dialer {
 
     fn new_detector(&self, round_trip: Duration) -> FailureDetector {
         let best_round_trip = *self.best_round_trip.lock();
+        // If this handshake was stuck in a backlog, `round_trip` overstates the server's distance.
         let earlier_round_trip = if self.keeps_slow_handshake() { best_round_trip } else { None };
         let detector = FailureDetector::new(self.response_timeout)
             .with_held_leases(Weak::clone(&self.held_leases))
@@ -299,7 +301,7 @@ impl Dialer {
     ) -> bool {
         let runtime = &self.real_time;
         let is_worth_probing = detector.await_knock(runtime.clock(), self.knock(address)).await;
-        let dial = || self.connect(address, peer, None);
+        let dial = || self.open_within_timeout(address, peer, None);
         is_worth_probing && responds_to_probe(dial, detector, runtime).await
     }
 }

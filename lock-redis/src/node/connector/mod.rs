@@ -1,7 +1,8 @@
 //! [`Connector`] finds one server at its current address, and opens sockets to it.
 //!
-//! It also holds the state that all connections to that server share. This file covers the first
-//! step of a connection, the *dial*: look up the address, connect, and log in.
+//! This file covers the first step of a connection, the *dial*: look up the address, connect, and
+//! log in. It also tests whether a silent server is alive ([`Connector::knock`]), and has accessors
+//! for the settings and the state that all connections to the server share.
 //!
 //! - [`setup`] has the remaining steps, and the methods that return finished connections.
 //! - [`redial`] decides when to dial again while a dial hangs.
@@ -139,7 +140,8 @@ impl Connector {
     /// and its quarantine would end meanwhile. So the process waits only briefly, and then tries
     /// the last address while the lookup continues.
     async fn find_server(&self) -> Result<()> {
-        if self.0.resolver.setup() != Setup::Sentinels || !self.is_holder() {
+        let waits_only_briefly = self.0.resolver.setup() == Setup::Sentinels && self.is_holder();
+        if !waits_only_briefly {
             return self.0.resolver.resolve(self.address()).await;
         }
 
@@ -179,7 +181,8 @@ impl Connector {
             let round_trip = detector.round_trip();
 
             // Knock once the response is slightly late. The failure detector would do that only
-            // when the response is overdue.
+            // when the response is overdue. The sleep and the knock's limit add up to three round
+            // trips and one `PROBE_DELAY`.
             runtime.sleep(round_trip + PROMPT_REACTION).await;
             let limit = round_trip * 2 + PROBE_DELAY - PROMPT_REACTION;
             let is_server_alive = self.knock(limit).await.is_some();

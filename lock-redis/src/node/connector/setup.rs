@@ -17,7 +17,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use leasehold::{Error, Result};
+use leasehold::{Error, Result, Timestamp};
 use leasehold_net::PROBE_DELAY;
 use tokio::sync::mpsc;
 
@@ -29,7 +29,7 @@ use crate::{
     connection::{Connection, Ended, Messages, Moved, Socket},
     error,
     info::ServerInfo,
-    node::{epoch::FlushCheck, link::Link, send_queue::SendQueue},
+    node::{link::Link, send_queue::SendQueue},
     timing::PROMPT_ROUND_TRIP,
 };
 
@@ -50,9 +50,11 @@ impl Connector {
         self.connect_observed(dialing, &|_timeout| {}, |_loading_link| {})
     }
 
-    /// Like [`connect`](Self::connect), with two callbacks. `on_timeout` receives each timeout
-    /// after which the dials continue. `on_slow_loading` receives the connection if the attempt
-    /// fails, and the next one [should wait](Self::should_await_loading) for the server to load.
+    /// Like [`connect`](Self::connect), with two callbacks:
+    ///
+    /// - `on_timeout` receives each timeout after which the dials continue.
+    /// - `on_slow_loading` receives the connection if the server is slowly loading its data. This
+    ///   attempt then fails, and the next one [waits](Self::should_await_loading) on it first.
     pub(in crate::node) fn connect_observed<'a>(
         &'a self,
         dialing: Dialing,
@@ -99,7 +101,7 @@ impl Connector {
             let link = Link::new(connection, settings, queue, Arc::clone(server));
 
             // Enter the epoch. No operation gets the connection before this has succeeded.
-            if let Err(error) = self.enter_epoch(&link, &info).boxed().await {
+            if let Err(error) = self.enter_epoch_with_retries(&link, &info).boxed().await {
                 if self.should_await_loading(&link, &info, &error, dial_time) {
                     server.is_loading.store(true, Ordering::Relaxed);
                     on_slow_loading(link);
@@ -116,7 +118,8 @@ impl Connector {
     /// Makes a connection that subscribes to these channels, and returns when the server has
     /// confirmed them. The connection is useful until its messages end or the server moves.
     ///
-    /// A reconnection passes `on_timeout`, and may then outlast the `connection_timeout`.
+    /// `on_timeout` is `None` for the first connection, which dials once. A reconnection may keep a
+    /// slow TLS handshake beyond the `connection_timeout`, and reports each timeout to it.
     pub(crate) async fn listen(
         &self,
         channels: &[String],
@@ -147,11 +150,13 @@ impl Connector {
     /// Lets a new connection enter its server's epoch. On a newly promoted primary, that fails
     /// until most Sentinels name the server. The retries use the same connection, to spare the
     /// server further handshakes.
-    async fn enter_epoch(&self, link: &Link, info: &ServerInfo) -> Result<()> {
+    async fn enter_epoch_with_retries(&self, link: &Link, info: &ServerInfo) -> Result<()> {
         let runtime = self.runtime();
         let until = runtime.now() + CONFIRMATION_TIME;
+        // A new connection relies on no earlier heartbeat.
+        let ignore_heartbeats_until = Timestamp::MAX;
         loop {
-            let unconfirmed = match link.enter_epoch(info, FlushCheck::Always).await {
+            let unconfirmed = match link.enter_epoch(info, ignore_heartbeats_until).await {
                 Err(error) if error.code() == Some(error::UNCONFIRMED) => error,
                 result => return result,
             };

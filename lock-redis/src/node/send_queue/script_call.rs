@@ -147,8 +147,8 @@ impl Sender {
 
 impl Packer {
     fn new(mut entries: Vec<Entry>, max_group_size: usize, is_epoch_open: bool) -> Self {
-        // Scripts other than renewals only need to follow the earlier operations. Moving them to
-        // the end keeps them from splitting a group.
+        // An `Operation::Script` is sent alone, and would split a group. It may be overtaken, so it
+        // moves to the end. Renewals are urgent, and keep their place.
         move_to_end(&mut entries, |entry| match &entry.operation {
             Operation::Script(script, _) => script.op != Op::Extend,
             Operation::Acquire(..) | Operation::Release(..) => false,
@@ -197,10 +197,10 @@ fn load_with(operations: &[Operation], in_flight: &VecDeque<ScriptCall<'_>>) -> 
     Load::of(operations_ahead + operations.len())
 }
 
-/// Stably moves the items for which `is_late` holds to the end. They are usually there already, and
-/// checking that first avoids the sort's allocation.
-fn move_to_end<T>(all: &mut [T], is_late: impl Fn(&T) -> bool) {
-    if !all.is_sorted_by_key(&is_late) {
-        all.sort_by_key(is_late);
+/// Stably moves the items for which `goes_last` holds to the end. They are usually there already,
+/// and checking that first avoids the sort's allocation.
+fn move_to_end<T>(all: &mut [T], goes_last: impl Fn(&T) -> bool) {
+    if !all.is_sorted_by_key(&goes_last) {
+        all.sort_by_key(goes_last);
     }
 }

@@ -99,10 +99,12 @@ impl Node {
         };
 
         match response {
-            Ok(value) if reply::number(&value).is_none() => Err(unexpected_reply(&value)),
+            Ok(value) if reply::number(&value).is_some() => {}
+            Ok(value) => return Err(unexpected_reply(&value)),
             // If only the slot of the probe's Redis key is migrating, the server is healthy.
-            Err(error) if !is_migrating(&error) => Err(error),
-            Ok(_) | Err(_) => Ok(runtime.now().since(sent)),
+            Err(error) if is_migrating(&error) => {}
+            Err(error) => return Err(error),
         }
+        Ok(runtime.now().since(sent))
     }
 }
