@@ -15,6 +15,13 @@ pub(super) const SELF_TEST_MESSAGE: &str = "beat";
 /// At most 2 to the power of this many failed tests are ignored between two reconnects.
 const MAX_BACKOFF_EXPONENT: u32 = 10;
 
+/// Whether the test message has reached a subscriber.
+#[derive(Clone, Copy)]
+enum Outcome {
+    Passed,
+    Failed,
+}
+
 /// What to do with the subscription after a test.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decision {
@@ -32,17 +39,15 @@ impl SelfTest {
     /// With [`Decision::Reconnect`], the connections that failed the test are abandoned too, since
     /// they may be the ones that lead to the old server.
     pub(super) async fn run(&self, node: &Node, channel: &str) -> Decision {
-        // Only the side effect matters: a connection to a replica reconnects to its primary.
+        // The probe makes a connection that leads to a replica reconnect to the primary. Its result
+        // is not needed.
         let _healthy = node.probe().await.is_ok();
 
         let tests = (0..node.lane_count()).map(|index| test_connection(node, index, channel));
         let failed_links: Vec<Link> = join_all(tests).await.into_iter().flatten().collect();
-        if failed_links.is_empty() {
-            self.0.lock().reset();
-            return Decision::Keep;
-        }
+        let outcome = if failed_links.is_empty() { Outcome::Passed } else { Outcome::Failed };
 
-        let decision = self.0.lock().record_failed_test();
+        let decision = self.0.lock().record_test(outcome);
         if decision == Decision::Reconnect {
             failed_links.iter().for_each(|link| link.abandon());
         }
@@ -50,8 +55,8 @@ impl SelfTest {
     }
 }
 
-/// Publishes on the node's connection with this index. Returns that connection if the server says
-/// that no subscriber received the message.
+/// Publishes on the node's connection with this index. Returns that connection if it has failed the
+/// test: the server says that no subscriber received the message. An error is not such a failure.
 async fn test_connection(node: &Node, index: usize, channel: &str) -> Option<Link> {
     let link = node.link(index).await.ok()?;
     let mut publish = redis::cmd("PUBLISH");
@@ -69,19 +74,22 @@ struct ReconnectBackoff {
 }
 
 impl ReconnectBackoff {
-    fn reset(&mut self) {
-        *self = Self::default();
-    }
-
-    fn record_failed_test(&mut self) -> Decision {
-        if self.failures_to_ignore > 0 {
-            self.failures_to_ignore -= 1;
-            return Decision::Keep;
+    fn record_test(&mut self, outcome: Outcome) -> Decision {
+        match outcome {
+            Outcome::Passed => {
+                *self = Self::default();
+                Decision::Keep
+            }
+            Outcome::Failed if self.failures_to_ignore > 0 => {
+                self.failures_to_ignore -= 1;
+                Decision::Keep
+            }
+            Outcome::Failed => {
+                self.failures_to_ignore = 1 << self.reconnects.min(MAX_BACKOFF_EXPONENT);
+                self.reconnects += 1;
+                Decision::Reconnect
+            }
         }
-
-        self.failures_to_ignore = 1 << self.reconnects.min(MAX_BACKOFF_EXPONENT);
-        self.reconnects += 1;
-        Decision::Reconnect
     }
 }
 
@@ -89,15 +97,17 @@ impl ReconnectBackoff {
 mod tests {
     use super::*;
 
+    /// Records 20 failed tests, and returns the indices of those that cause a reconnect.
+    fn reconnects_in_20_failures(backoff: &mut ReconnectBackoff) -> Vec<u32> {
+        (0..20).filter(|_| backoff.record_test(Outcome::Failed) == Decision::Reconnect).collect()
+    }
+
     #[test]
-    fn failed_subscription_repairs_back_off_exponentially() {
+    fn reconnects_back_off_exponentially_until_a_test_passes() {
         let mut backoff = ReconnectBackoff::default();
+        assert_eq!(reconnects_in_20_failures(&mut backoff), [0, 2, 5, 10, 19]);
 
-        let reconnected_at: Vec<_> =
-            (0..20).filter(|_| backoff.record_failed_test() == Decision::Reconnect).collect();
-        assert_eq!(reconnected_at, [0, 2, 5, 10, 19]);
-
-        backoff.reset();
-        assert_eq!(backoff.record_failed_test(), Decision::Reconnect);
+        assert_eq!(backoff.record_test(Outcome::Passed), Decision::Keep);
+        assert_eq!(reconnects_in_20_failures(&mut backoff), [0, 2, 5, 10, 19]);
     }
 }
