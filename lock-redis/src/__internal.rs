@@ -9,19 +9,18 @@ use crate::config::RedisConfig;
 pub use crate::config::{Machine, Socket};
 
 /// Adapts a configuration for the CLI, whose flags determine how long it waits.
-///
-/// `connect` waits only for the shortest quarantines. A single call waits for its response while
-/// the server is seen to hold it back, as in a pause of writes, unless `response_timeout` is set.
 pub const fn for_the_command(mut config: RedisConfig) -> RedisConfig {
+    // `connect` waits only for the shortest kind of quarantine.
     config.outlasts_quarantine = false;
+    // A call waits out a pause of the server's writes, unless the user has set a timeout.
     config.outwaits_stalls = matches!(config.response_timeout, Timeout::Default(_));
     config
 }
 
 /// Adapts a configuration for a command of the CLI that takes no lock.
 ///
-/// It may lack the holders' settings, such as a full quarantine, so it never ends a quarantine for
-/// them. It does not subscribe when it connects either.
+/// Such a command never ends a quarantine for other processes, because they may be configured to
+/// need a longer one. It does not subscribe when it connects either.
 pub const fn for_queries(config: RedisConfig) -> RedisConfig {
     let mut config = for_the_command(config);
     config.only_queries = true;

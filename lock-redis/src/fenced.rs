@@ -71,7 +71,7 @@ impl FencedRedis {
         Ok(Self { redis: server.into().for_fenced_values().connect_lazy()? })
     }
 
-    /// Performs one access. If that is done, the result has the value from before it.
+    /// Performs one access. Unless the fence is stale, the result has the previously stored value.
     async fn access(&self, name: &str, fence: Fence, access: Access<'_>) -> Result<AccessResult> {
         let whole_name = checked_name(name)?.to_owned();
         let key = name_as_key(name)?;
@@ -101,8 +101,9 @@ type AccessResult = FencedAccess<Option<Vec<u8>>>;
 
 /// One access. It owns its data, because it runs on the backend's thread.
 struct FencedCall {
+    /// The name of the value, from which its Redis key is derived.
     whole_name: String,
-    /// See [`name_as_key`].
+    /// The same name, escaped and shortened if necessary. It only selects the connection.
     key: LockKey,
     fence: Fence,
     /// The script's word for the kind of access.

@@ -1,4 +1,5 @@
-//! Parses a server's `INFO`, and checks its version.
+//! Requests and parses a server's `INFO`, which tells its role, its epoch id, and whether Leasehold
+//! supports it.
 
 use leasehold::{Error, Result};
 use redis::{Cmd, RedisResult, Value};
@@ -9,7 +10,7 @@ use crate::{error, reply, scripts::constants::EPOCH_HALF_LEN};
 /// recovery does not, and a flush gives a key two holders.
 const OLDEST_REDIS: Version = Version { major: 6, minor: 2 };
 const OLDEST_VALKEY: Version = Version { major: 7, minor: 2 };
-/// Valkey reports a later `redis_version` than this too.
+/// This is compared with `redis_version`, for which every Valkey reports a later version.
 const FIRST_WITH_SCRIPT_FLAGS: Version = Version { major: 7, minor: 0 };
 
 /// The `INFO` that every new connection reads first, in one round trip.
@@ -65,8 +66,8 @@ impl ServerInfo {
         field(&self.text, "run_id").unwrap_or_default()
     }
 
-    /// The id of the server's epoch: the first digits of `run_id` and `master_replid`. A restart
-    /// or a failover changes it.
+    /// The id of the server's epoch, which a restart or a failover changes. Its first half is the
+    /// start of `run_id`, and its second half is the start of `master_replid`.
     pub(crate) fn epoch_id(&self) -> Option<String> {
         let digits = |name| field(&self.text, name)?.get(..EPOCH_HALF_LEN);
         Some([digits("run_id")?, digits("master_replid")?].concat())
@@ -74,8 +75,8 @@ impl ServerInfo {
 
     /// The *stem* of an epoch id: the part that stays the same throughout its epoch.
     ///
-    /// The second half of the id comes from `master_replid`. That changes in a promotion, which
-    /// begins a new epoch, but also when the first replica attaches, which does not. So it counts
+    /// `master_replid` changes in a promotion, which begins a new epoch. But it also changes when
+    /// the first replica attaches, which does not. So the stem includes the second half of the id
     /// only on a server that was promoted.
     pub(crate) fn stem_of<'a>(&self, id: &'a str) -> &'a str {
         let was_promoted = field(&self.text, "second_repl_offset") != Some("-1");
@@ -102,9 +103,14 @@ pub(crate) fn mode(info: &str) -> Option<&str> {
     field(info, "redis_mode").or_else(|| field(info, "server_mode"))
 }
 
-/// Rejects a server that is too old. Returns whether it supports script flags, as Redis 7 and
-/// Valkey do.
+/// Runs [`check_supported`], and returns the result of [`supports_script_flags`].
 pub(crate) fn check_server(info: &str) -> Result<bool> {
+    check_supported(info)?;
+    Ok(supports_script_flags(info))
+}
+
+/// Rejects a server that is too old, or is a 32-bit build.
+pub(crate) fn check_supported(info: &str) -> Result<()> {
     let Some(redis) = field(info, "redis_version").and_then(Version::parse) else {
         return Err(Error::unsupported("the server's INFO names no redis_version"));
     };
@@ -117,7 +123,13 @@ pub(crate) fn check_server(info: &str) -> Result<bool> {
         let message = "a 32-bit server can't count microseconds exactly in a script";
         return Err(Error::unsupported(message));
     }
-    Ok(redis >= FIRST_WITH_SCRIPT_FLAGS)
+    Ok(())
+}
+
+/// Whether a script may begin with `#!lua flags=…`.
+pub(crate) fn supports_script_flags(info: &str) -> bool {
+    let version = field(info, "redis_version").and_then(Version::parse);
+    version.is_some_and(|version| version >= FIRST_WITH_SCRIPT_FLAGS)
 }
 
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -151,13 +163,14 @@ mod tests {
 
     #[test]
     fn redis_6_2_and_valkey_7_2_or_newer_are_supported() {
-        let has_script_flags = |info| check_server(info).unwrap();
-
-        assert!(!has_script_flags("redis_version:6.2.14\r\narch_bits:64\r\n"));
-        assert!(has_script_flags("redis_version:7.0.15\r\n"));
-        assert!(has_script_flags(
-            "redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:9.1.2\r\n"
-        ));
+        for (info, has_script_flags) in [
+            ("redis_version:6.2.14\r\narch_bits:64\r\n", false),
+            ("redis_version:7.0.15\r\n", true),
+            ("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:9.1.2\r\n", true),
+        ] {
+            check_supported(info).unwrap();
+            assert_eq!(supports_script_flags(info), has_script_flags, "{info}");
+        }
     }
 
     #[test]
@@ -173,7 +186,7 @@ mod tests {
             ("redis_version:7.2.4\r\nvalkey_version:7.1.0\r\n", "Valkey 7.1"),
             ("redis_version:7.0.1\r\narch_bits:32\r\n", "32-bit"),
         ] {
-            let error = check_server(info).unwrap_err();
+            let error = check_supported(info).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unsupported);
             assert!(error.to_string().contains(reason), "{error}");
         }

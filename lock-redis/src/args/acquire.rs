@@ -1,4 +1,5 @@
 //! The arguments of an acquire: [`AcquireArgs`] for the request, and a [`Ticket`] if it may queue.
+//! [`Dispatch`] lets a cancelled caller withdraw a request that was not sent yet.
 //!
 //! A *record* is the Redis value that holds the state of a lock key. A *claim* is the part of it
 //! that comes from the request: the lease id, the minimum hold and the holder.
@@ -25,8 +26,7 @@ use crate::{key::Keyspace, scripts::MAX_FAST_TTL};
 #[derive(Debug)]
 pub(crate) struct AcquireArgs {
     pub(crate) request: AcquireRequest,
-    /// The Redis key of each record on its own line, followed by the claim. One buffer holds them
-    /// all, to save allocations.
+    /// `<Redis key>\n` for each record, and then the claim. One buffer saves allocations.
     text: String,
     /// The offset in `text` at which the first Redis key ends.
     first_record_end: usize,
@@ -79,8 +79,8 @@ impl AcquireArgs {
         &self.text[self.claim_start..]
     }
 
-    /// Whether the record can be deleted on release. It must stay if it has to enforce a minimum
-    /// hold, or to reject a later acquire with the same id.
+    /// Whether this lease needs no record after its release. It needs one to reject a later acquire
+    /// with the same id, or to enforce a minimum hold.
     pub(crate) fn needs_no_record(&self) -> bool {
         self.request.has_single_use_id() && self.request.min_hold().is_none()
     }
@@ -138,39 +138,45 @@ impl Dispatch {
     }
 }
 
-/// Asks the server to add the request to the key's queue, or to renew its entry there.
+/// What a waiter's call does with its queue entry, if the key is not granted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TicketKind {
+    /// Adds or renews the entry, which then lasts for `ttl`.
+    Stay { ttl: Duration },
+    /// Removes the entry, because this is the waiter's last call.
+    Leave,
+}
+
+/// The extra arguments of an acquire that joins, stays in or leaves the key's queue.
 #[derive(Clone, Debug)]
 pub(crate) struct Ticket {
-    /// How long the entry lasts unless it is renewed. Zero marks a [last](Self::last) call.
-    pub(crate) ttl: Duration,
+    pub(crate) kind: TicketKind,
     /// The waiter's deadline, at which the entry ends in any case.
     pub(crate) until: Timestamp,
     /// The pub/sub channel on which the waiter's process listens for the grant.
     pub(crate) channel: Arc<str>,
-    /// The latest deadline among this process's waiters for the key, if the call renews all their
-    /// tickets.
+    /// A call may also renew the entries of the *line*: all of this process's waiters for the key.
+    /// This is then the latest of their deadlines.
     pub(crate) line_until: Option<Timestamp>,
 }
 
 impl Ticket {
-    /// The ticket of a waiter's last call, which takes its grant or leaves the queue.
-    pub(crate) const fn last(channel: Arc<str>) -> Self {
-        Self { ttl: Duration::ZERO, until: Timestamp::ORIGIN, channel, line_until: None }
-    }
-
     pub(crate) const fn is_last(&self) -> bool {
-        self.ttl.is_zero()
+        matches!(self.kind, TicketKind::Leave)
     }
 
-    /// The TTL to send at `now`, in µs, for an entry that must end by `until`. It is never zero,
-    /// which would mean a last call.
+    /// The time left for an entry that must end by `until`, in µs. For the script, zero means that
+    /// the waiter leaves.
     pub(crate) fn left(&self, until: Timestamp, now: Timestamp) -> u64 {
-        micros(self.ttl.min(until.since(now))).max(1)
+        match self.kind {
+            TicketKind::Stay { ttl } => micros(ttl.min(until.since(now))).max(1),
+            TicketKind::Leave => 0,
+        }
     }
 
-    /// Appends `<TTL> <channel>`, for a call at `now`.
+    /// Appends `<time left> <channel>`, for a call at `now`.
     pub(crate) fn push(&self, text: &mut String, now: Timestamp) {
-        push_number(text, if self.is_last() { 0 } else { self.left(self.until, now) });
+        push_number(text, self.left(self.until, now));
         text.push(' ');
         text.push_str(&self.channel);
     }

@@ -1,5 +1,5 @@
 //! Encodes acquires and releases as arguments of the scripts. This file has the encoders for single
-//! values.
+//! values, and the position of one heartbeat argument.
 //!
 //! Every lock passes through here, so the `push_*` functions append to one buffer instead of
 //! allocating.
@@ -13,7 +13,7 @@ use std::time::Duration;
 use leasehold::{LeaseId, Mode};
 
 pub(crate) use self::{
-    acquire::{AcquireArgs, Ticket},
+    acquire::{AcquireArgs, Ticket, TicketKind},
     release::{AsGranted, Record, ReleaseArgs, ReleaseKind},
 };
 use crate::scripts::constants;

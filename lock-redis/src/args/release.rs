@@ -1,8 +1,10 @@
 //! The arguments of a release.
 //!
-//! A *record* is the Redis value that holds the state of a lock key. A release usually names the
-//! lease id, and the script updates the record. But if nothing needs to be remembered of the lease,
-//! the release sends the record that it expects, and the script deletes that if it matches.
+//! A *record* is the Redis value that holds the state of a lock key. Usually the script finds the
+//! lease id in the record, and updates the record.
+//!
+//! There is a shortcut if the server need not remember the lease. The client rebuilds the text that
+//! the grant has stored ([`AsGranted`]). If the record still has that text, the script deletes it.
 
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use crate::scripts::{Op, constants};
 /// How to release an id: this depends on who releases it, and on what the server has to remember.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReleaseKind {
-    /// The holder releases its lease.
+    /// The ordinary case: the holder releases its lease.
     Plain,
     /// The holder releases its lease, but a duplicate of its acquire may still reach the server,
     /// which must reject it.
@@ -67,7 +69,7 @@ impl ReleaseArgs {
         if self.kind == ReleaseKind::Untracked { Op::ReleaseUntracked } else { Op::Release }
     }
 
-    /// Appends `<id> <kind> `.
+    /// Appends the lease id with the kind of its release: `<id> <kind> `.
     pub(crate) fn push_id(&self, text: &mut String) {
         push_id(text, self.id);
         text.push(' ');
@@ -81,8 +83,8 @@ impl ReleaseArgs {
 }
 
 impl AsGranted {
-    /// Appends the record that `group.lua` wrote for this lease, assuming that the key had none
-    /// before. `head` is the start of every new record: its format and the epoch id.
+    /// Appends the text that `group.lua` stores when it grants this lease on an unused key. `head`
+    /// is the start of every new record: its format and the epoch id.
     ///
     /// The columns are `<head> <token> <expiry> <granted at> <released ids><claim>`.
     pub(crate) fn push_record(&self, text: &mut String, head: &str) {

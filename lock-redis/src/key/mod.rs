@@ -10,8 +10,9 @@
 //! | `lh:process:<id>` | the channel for messages to one process |
 //!
 //! This file converts between a lock key and the name of its *record*, the value that holds its
-//! state. `server_names` has the names that belong to no lock key. In a Cluster, the text in braces
-//! is a *hash tag*, which decides the slot of a name.
+//! state. It also builds the other names that a script on a record uses, and the patterns for
+//! listings. `server_names` has the names that belong to no lock key. In a Cluster, the text in
+//! braces is a *hash tag*, which decides the slot of a name.
 
 mod server_names;
 mod slots;
@@ -108,17 +109,14 @@ impl Keyspace {
         Self { layout: Layout::Plain, ..self }
     }
 
-    /// The names that a script on this record declares as its `KEYS` in a Cluster.
-    ///
-    /// While a slot migrates, its old server rejects access to any missing name, even one that the
-    /// running script has just deleted. A script could thus fail halfway. To prevent that, the
-    /// second name never exists, so that the server rejects the script before it starts.
-    ///
-    /// For a plain key, the second name is that of its token. Its scripts instead read a missing
-    /// name before they delete anything.
+    /// The two names that a script on this record declares as its `KEYS` in a Cluster.
     pub(crate) fn declared_names(&self, record: &str) -> Vec<String> {
         let second = match self.layout {
+            // This name never exists. While a slot migrates, its old server rejects any access to a
+            // missing name, which could stop a script halfway. Declaring a missing name makes the
+            // server reject the script before it starts.
             Layout::Records => [record, ":-"].concat(),
+            // These scripts get the same effect by reading a missing name before they delete.
             Layout::Plain => self.plain_token_name(record),
         };
         vec![record.to_owned(), second]
@@ -132,8 +130,8 @@ impl Keyspace {
         }
     }
 
-    /// In a Cluster, the name of the *token floor* in this record's slot. That number is at least
-    /// the last token of every deleted record.
+    /// In a Cluster, the name of the *token floor* in this record's slot. The floor is a lower
+    /// bound for new tokens, which keeps them increasing after a record is deleted.
     pub(crate) fn floor_of(&self, record: &str) -> String {
         format!("{}:floor{{{}}}", self.prefix, tag_for_slot(slot(record)))
     }

@@ -91,7 +91,9 @@ impl Keyspace {
         format!("{}:revoked", self.prefix)
     }
 
-    /// The channel on which `revoke.lua` or `plain/revoke.lua` announces revocations.
+    /// The channel on which the scripts announce revocations. Only on the channel that ends in
+    /// `:keys` may a message name its lock key. The scripts for plain keys name none, and use that
+    /// channel only in a Cluster.
     pub(crate) fn revocations_to_subscribe(&self, is_cluster: bool) -> String {
         match self.layout {
             Layout::Plain if !is_cluster => self.revocations(),

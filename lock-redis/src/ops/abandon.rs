@@ -1,8 +1,7 @@
 //! Abandons a lease id whose caller is gone: removes its queue entry, or ends the lease that it was
 //! just granted.
 //!
-//! A waiter does this when it is dropped, and so does the pub/sub listener if a grant arrives for
-//! such a waiter.
+//! A waiter does this when it is dropped. The pub/sub listener does it if a grant arrives later.
 
 use std::{sync::Arc, time::Duration};
 
@@ -41,7 +40,8 @@ pub(crate) fn abandon_in_background(
     }
 }
 
-/// Retries until the server responds, or until the queue entry and the lease must have ended.
+/// Retries until the server responds, or until the id can do no more harm: its queue entry and its
+/// lease have expired, and its acquire can no longer arrive.
 async fn retry_abandon(core: &Core, key: &LockKey, id: LeaseId, lifetime: Duration) {
     let until = core.runtime.now() + (core.ticket_ttl + lifetime).max(core.max_transit);
     let mut delays = RETRY_BACKOFF.delays(core.runtime.entropy());

@@ -1,8 +1,9 @@
-//! Sends one acquire. It runs in its caller's future, which holds no mutex while it waits.
+//! Sends one acquire, for `try_acquire` or for a waiter in `queue`. This runs in the caller's
+//! future, and holds no mutex while it waits.
 //!
-//! `try_acquire` and the waiters in `queue` both use [`Core::acquire`]. It makes one attempt per
-//! connection, and retries if the connection ends. An attempt is three nested methods of
-//! [`AcquireCall`]: `attempt` tracks the lease id, `perform` involves recovery, and `send` sends.
+//! [`Core::acquire`] makes an attempt on the key's connection, and another if that connection ends.
+//! Each attempt passes through three methods of [`AcquireCall`]: `attempt` tracks the lease id,
+//! `perform` consults recovery, and `send` calls the script.
 
 use std::{pin::pin, sync::Arc};
 
@@ -32,9 +33,10 @@ impl Core {
         match response.reply {
             AcquireReply::Granted { token, ttl, .. } => {
                 let grant = Grant { token, ttl, since: response.sent };
-                // A single attempt counts as a wait whose deadline has passed.
-                let deadline = Timestamp::ORIGIN;
-                if let Err(error) = reject_expired(request, &grant, deadline, &self.runtime) {
+                // A grant may arrive after its TTL, with only its minimum hold left. A waiter could
+                // accept that until its deadline, but this call does not wait.
+                let past_deadline = Timestamp::ORIGIN;
+                if let Err(error) = reject_expired(request, &grant, past_deadline, &self.runtime) {
                     // Treat the response as lost, so that the release ends the minimum hold too.
                     self.sent_ids.give_up(&args);
                     return Err(error);
@@ -73,8 +75,8 @@ impl Core {
         let attempt = |link| call.attempt(link);
         let response = self.nodes.call(request.key(), args.record(), retry_policy, attempt).await?;
 
-        // An earlier attempt may have been granted, which the server can't confirm during a
-        // quarantine.
+        // A server in quarantine may have lost a lease that it granted to an earlier attempt. So
+        // its rejection of the retry does not prove that this call had no effect.
         if response.retried && is_quarantined(&response.value.reply) {
             let message = "the server restarted or was flushed before the answer came";
             return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
@@ -96,7 +98,7 @@ impl AcquireCall<'_> {
     /// Makes one attempt. If it is cancelled or gets no response, the lease id is remembered,
     /// because the request may still reach the server.
     async fn attempt(&self, link: Link) -> Result<AcquireResponse> {
-        let in_flight = self.core.sent_ids.sending(self.args);
+        let in_flight = self.core.sent_ids.begin_acquire(self.args);
         let result = self.perform(&link).await;
 
         let reply = result.as_ref().map(|response| &response.reply);
@@ -114,7 +116,7 @@ impl AcquireCall<'_> {
         let send = |epoch| self.send(link, epoch);
         let (mut response, verdict) = link.perform(Intent::Acquire, send).await?;
 
-        // Recovery knows more about the quarantine than the response, which may be outdated.
+        // If the epoch is closed, tell the caller for how long, and whom the server is waiting for.
         if let Verdict::Closed(remaining, awaited_processes) = verdict
             && let AcquireReply::Held { held, .. } = &mut response.reply
         {
@@ -128,9 +130,10 @@ impl AcquireCall<'_> {
     async fn send(&self, link: &Link, epoch: Arc<Epoch>) -> Result<(AcquireResponse, Outcome)> {
         let now = self.core.runtime.now();
 
-        // This scope lets the request and the response share memory in the future.
+        // This block drops `request` early, which keeps the future small.
         let response = {
             let request = pin!(async {
+                // This argument tells the script whether to check for a quarantine or a new epoch.
                 let quarantine = link.quarantine_or_check(&epoch, now);
                 let acquiring = Acquiring {
                     args: Arc::clone(self.args),

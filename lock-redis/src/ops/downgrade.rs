@@ -22,6 +22,15 @@ pub(crate) enum DowngradeTo {
     Permits(u32),
 }
 
+impl DowngradeTo {
+    fn permits(self) -> Option<u32> {
+        match self {
+            Self::Shared => None,
+            Self::Permits(permits) => Some(permits),
+        }
+    }
+}
+
 impl Core {
     pub(crate) async fn downgrade(
         &self,
@@ -29,22 +38,17 @@ impl Core {
         id: LeaseId,
         target: DowngradeTo,
     ) -> Result<Downgrade> {
-        let (kept_permits, intent) = match target {
-            DowngradeTo::Shared => (None, Intent::Downgrade(id)),
-            DowngradeTo::Permits(permits) => (Some(permits), Intent::Change),
-        };
-        let records = [self.keyspace.record(key)];
-        let call = DowngradeCall { core: self, records, id, kept_permits, intent };
+        let call = DowngradeCall { core: self, records: [self.keyspace.record(key)], id, target };
 
         // Reduce the lease in recovery's table first. Others may get the freed permits as soon as
         // the call is sent, so a reclaim must no longer restore them.
-        let undo_reduction = self.process.narrow(id, kept_permits);
+        let undo_reduction = self.process.narrow(id, target.permits());
 
         let attempt = |link| call.attempt(link);
         match self.nodes.call(key, &call.records[0], RetryPolicy::UntilTimeout, attempt).await {
             Ok(response) => Ok(response.value),
-            // Even if this call did nothing, the server may have restarted, and this process may
-            // have reclaimed the reduced lease.
+            // The server may have restarted, and recovery may have reclaimed the reduced lease. So
+            // the downgrade may have taken effect even if the script never ran.
             Err(error) if error.is_retryable() => Err(error.with_effect(Effect::Unknown)),
             Err(error) => {
                 undo_reduction();
@@ -59,16 +63,20 @@ struct DowngradeCall<'a> {
     core: &'a Core,
     records: [String; 1],
     id: LeaseId,
-    kept_permits: Option<u32>,
-    intent: Intent,
+    target: DowngradeTo,
 }
 
 impl DowngradeCall<'_> {
     /// Sends the downgrade once recovery admits it, and lets recovery validate the response.
     async fn attempt(&self, link: Link) -> Result<Downgrade> {
+        let intent = match self.target {
+            // Recovery needs the id, because the manifest may still list the lease as exclusive.
+            DowngradeTo::Shared => Intent::Downgrade(self.id),
+            DowngradeTo::Permits(_) => Intent::Change,
+        };
         let send = |epoch| self.send(&link, epoch);
-        let (downgrade, verdict) = link.perform(self.intent, send).await?;
-        // The server may have the lease, and yet have lacked it for a while.
+        let (downgrade, verdict) = link.perform(intent, send).await?;
+        // Recovery declares a lease lost if it was reclaimed too late, whatever the script says.
         Ok(if matches!(verdict, Verdict::Lost(_)) { Downgrade::Lost } else { downgrade })
     }
 
@@ -76,7 +84,7 @@ impl DowngradeCall<'_> {
     async fn send(&self, link: &Link, epoch: Arc<Epoch>) -> Result<(Downgrade, Outcome)> {
         let id_hex = self.id.expose_hex();
         // The script takes an empty argument for `DowngradeTo::Shared`.
-        let permits = self.kept_permits.map(|permits| permits.to_string()).unwrap_or_default();
+        let permits = self.target.permits().map(|permits| permits.to_string()).unwrap_or_default();
         let quarantine = epoch.quarantine_arg();
         let args = [&id_hex, epoch.id(), &quarantine, &permits, &self.core.process.channel];
         let args = args.map(str::as_bytes);

@@ -19,12 +19,14 @@ impl Core {
         self.check_ttl(ttl)?;
         let leases = [ExtendRequest { key: key.clone(), id, ttl }];
         let extended = self.extend_all(&leases, RetryPolicy::UntilTimeout).await?;
+        // There is always one result per lease, so the fallback is never used.
         extended.into_iter().next().unwrap_or(Ok(Extension::Lost))
     }
 
     /// Extends these leases, and returns a result for each, in their order.
     ///
-    /// No lease is extended at the very start of a new epoch. This then waits, and tries again.
+    /// At the very start of a new epoch, a server extends no lease. This method waits for that
+    /// pause to end, and tries again.
     pub(crate) async fn extend_all(
         &self,
         leases: &[ExtendRequest],
@@ -36,6 +38,7 @@ impl Core {
         let records: &Vec<_> =
             &leases.iter().map(|lease| self.keyspace.record(&lease.key)).collect();
 
+        // How long to wait for the pause.
         let until = match retry_policy {
             RetryPolicy::Until(until) => until,
             // Long enough for the usual quarantine after a restart.
@@ -44,14 +47,16 @@ impl Core {
 
         loop {
             let attempt = |link| self.extend_on(link, leases, records);
-            let error = match self.nodes.call(&first.key, &records[0], retry_policy, attempt).await
-            {
+            // All leases use the same connection, so the first one selects it.
+            let result = self.nodes.call(&first.key, &records[0], retry_policy, attempt).await;
+            let error = match result {
                 Ok(response) => return Ok(response.value),
                 Err(error) => error,
             };
 
-            let is_too_early = RetryCause::TooEarly.is_cause_of(&error);
-            if !is_too_early || !self.wait_to_extend(&records[0], until).await {
+            let may_retry = RetryCause::TooEarly.is_cause_of(&error)
+                && self.wait_to_extend(&records[0], until).await;
+            if !may_retry {
                 return Err(error);
             }
         }
@@ -75,7 +80,7 @@ impl Core {
         let send = |_epoch| self.send_extend(&link, leases, records);
         let (mut results, verdict) = link.perform(Intent::Extend, send).await?;
 
-        // The server has these leases, but lacked them for a while.
+        // Recovery declares a lease lost if it was reclaimed too late, whatever the script says.
         if let Verdict::Lost(lost_ids) = verdict {
             for (result, lease) in results.iter_mut().zip(leases) {
                 if lost_ids.contains(&lease.id) {

@@ -54,16 +54,16 @@ struct Inspected {
 }
 
 impl Inspected {
-    /// For a state whose quarantine was already checked or recorded.
-    fn already_checked(state: KeyState) -> Self {
+    /// For a state that adds no quarantine to the page, because its reader has dealt with that.
+    fn without_quarantine(state: KeyState) -> Self {
         Self { state, epoch_state: EpochState::Open }
     }
 }
 
 /// Reads these keys, and omits those without holders or waiters.
 ///
-/// If any script runs during a quarantine, the page may lack leases. So `epoch_state` is raised to
-/// the longest quarantine that a script reports.
+/// If any script runs during a quarantine, the page may lack leases. So this also updates
+/// `epoch_state` to the maximum that a script reports, which is the longest quarantine.
 pub(super) async fn read_states(
     core: &Core,
     link: &Link,
@@ -71,8 +71,8 @@ pub(super) async fn read_states(
     epoch_state: &mut EpochState,
 ) -> Result<Vec<ListedKey>> {
     if keys.is_empty() {
-        // A replica serves `SCAN` too, perhaps from old data. But it rejects scripts, so running
-        // one on an unused name proves that an empty page is from a primary.
+        // An empty page could come from a replica with old data, which serves `SCAN` but rejects
+        // scripts. So run a script on an unused Redis key, to prove that this is a primary.
         let inspected = inspect(link, link.keyspace().probe()).await?;
         *epoch_state = inspected.epoch_state.max(*epoch_state);
     }
@@ -111,7 +111,7 @@ pub(super) async fn read_states(
     Ok(listed)
 }
 
-/// Summarizes a batch of records, and raises `epoch_state` as in [`read_states`].
+/// Summarizes a batch of records, and updates `epoch_state` as [`read_states`] describes.
 async fn summarize(
     link: &Link,
     records: &[String],
@@ -122,8 +122,8 @@ async fn summarize(
             *epoch_state = summaries.epoch_state.max(*epoch_state);
             Ok(summaries.per_key.into_iter().map(Summarized::new).collect())
         }
-        // In a Cluster, a call for a single record fails as a whole if that record's slot has
-        // moved. `complete_state` then follows the key.
+        // A Cluster slot has moved to another server. That must not fail the listing, so pass the
+        // error to `complete_state`, which reads each key from its current server.
         Err(error) if has_moved(&error) => {
             Ok(records.iter().map(|_| Summarized::Failed(error.clone())).collect())
         }
@@ -140,13 +140,14 @@ async fn complete_state(
     summarized: Summarized,
 ) -> (LockKey, Result<Inspected>) {
     let mut result = match summarized {
-        Summarized::Complete(state) => Ok(Inspected::already_checked(state)),
+        // `summarize` has recorded any quarantine.
+        Summarized::Complete(state) => Ok(Inspected::without_quarantine(state)),
         Summarized::NeedsInspection => inspect(&link, record).await,
         Summarized::Failed(error) => Err(error),
     };
     if result.as_ref().is_err_and(has_moved) {
-        // The ordinary operation follows the key to its new server.
-        result = core.inspect(&key).await.map(Inspected::already_checked);
+        // `Core::inspect` follows the key to its new server, and checks for a quarantine there.
+        result = core.inspect(&key).await.map(Inspected::without_quarantine);
     }
     (key, result)
 }

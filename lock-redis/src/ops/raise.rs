@@ -30,6 +30,7 @@ pub(crate) async fn raise(
     }
 
     let id_hex = id.expose_hex();
+    // A record stores a token as it stores a time, with a fixed number of digits.
     let padded_token = format!("{:0width$}", token.get(), width = constants::TIME_LEN);
     let args = &[id_hex.as_bytes(), padded_token.as_bytes()];
     let records = &[core.keyspace.record(key)];

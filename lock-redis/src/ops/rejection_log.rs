@@ -2,6 +2,8 @@
 //!
 //! Each cause is logged once, rather than once per lock. If a cause affected all locks, its end is
 //! logged too. `ops/acquire.rs` reports every response here.
+//!
+//! This also warns once if the tokens of grants are far ahead of the server's clock.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -24,8 +26,9 @@ const LOG_SUPPRESSION_TIME: Duration = Duration::from_hours(1);
 /// How far a token may be ahead of the server's clock before that is logged.
 const MAX_TOKEN_LEAD: Duration = Duration::from_secs(600);
 
-/// Logs the rejections of one server.
+/// Logs the rejections of one backend.
 pub(crate) struct RejectionLog {
+    /// The configured addresses, for the log.
     server: String,
     runtime: Runtime,
     /// Whether one of the `known` rejections affects all locks. If not, a grant skips the mutex.
@@ -57,8 +60,9 @@ fn affects_all_locks(kind: ErrorKind) -> bool {
 
 fn needs_an_operator(error: &Error) -> bool {
     match error.kind() {
+        // This is a normal outcome, for example of a waiter's last call.
         ErrorKind::IdReused => false,
-        // An unreachable or loading server is logged on reconnecting.
+        // The code that reconnects logs a server that is unreachable or is loading its data.
         ErrorKind::Unavailable => error.is_rejection() && !is_loading(error),
         _ => true,
     }
@@ -75,8 +79,10 @@ impl RejectionLog {
         }
     }
 
-    /// Logs once that a token is far ahead of `server_time`. Tokens are times in µs, and never
-    /// decrease. So such a lead lasts and spreads to other keys, and fenced stores may reject them.
+    /// Logs once that a token is far ahead of `server_time`.
+    ///
+    /// A token is normally the time of its grant, in µs. But tokens never decrease, so they stay
+    /// ahead after the clock is set back. A fenced store may then reject them.
     pub(crate) fn warn_if_token_is_ahead(&self, token: FencingToken, server_time: u64) {
         let by = Duration::from_micros(token.get().saturating_sub(server_time));
         if by > MAX_TOKEN_LEAD && !self.has_warned_of_tokens.swap(true, Ordering::Relaxed) {

@@ -1,4 +1,5 @@
-//! Releases a lease: records the release for recovery, sends it, and interprets the reply.
+//! Releases a lease: records the release for recovery, sends it, and interprets the reply. If no
+//! other lease remains in this process's manifest, it also publishes the empty manifest.
 //!
 //! This runs in its caller's future, whose first poll adds the release to the connection's send
 //! queue.
@@ -40,7 +41,8 @@ impl Core {
 
         let attempt = |link: Link| async move {
             let released = link.queue().release(args.clone()).await?;
-            // This call has ended another process's lease, which that process must not reclaim.
+            // `cut_short` is set only if this call has ended another process's lease. That process
+            // must not reclaim it.
             if let Some(remaining) = released.cut_short {
                 link.register_as_revoked(id, remaining).await;
             }
@@ -59,10 +61,13 @@ impl Core {
             self.sent_ids.add_unacknowledged_release(id);
         }
         let Response { value, retried } = result?;
+        // Only these kinds are used for an id whose acquire may have had no response.
         if matches!(args.kind, ReleaseKind::Tombstone | ReleaseKind::Abandon) {
-            self.sent_ids.released(id);
+            self.sent_ids.acknowledge_release(id);
         }
 
+        // The server may have seen this release before: from an earlier call, from an earlier
+        // attempt of this call, or from recovery after a restart.
         let had_unacknowledged_release = self.sent_ids.take_unacknowledged_release(id);
         let sent_before = had_unacknowledged_release || retried || value.context.was_reclaimed;
         Ok(interpret(value.reply, value.context, sent_before))
@@ -76,7 +81,7 @@ impl Core {
         kind: ReleaseKind,
         plan: Releasing,
     ) -> ReleaseArgs {
-        // Another process may track this lease, and must be kept from reclaiming it.
+        // If this process records all its leases but not this one, the lease may be another's.
         let may_be_foreign = !plan.is_tracked && self.process.tracks_leases();
         let kind = match kind {
             ReleaseKind::Plain if may_be_foreign => ReleaseKind::Untracked,
@@ -107,7 +112,7 @@ impl Core {
 /// `sent_before` says that an earlier attempt may have reached the server. If the lease is already
 /// gone, that attempt may have ended it, which still counts as released.
 fn interpret(reply: ReleaseReply, context: ReleaseContext, sent_before: bool) -> Release {
-    // The server lacked the lease for a while, so it counts as lost whatever the reply says.
+    // The lease was not reclaimed in time after a data loss. It is lost whatever the reply says.
     if context.was_missed {
         return Release::NotHeld;
     }

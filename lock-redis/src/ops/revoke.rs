@@ -13,7 +13,7 @@ use crate::{
     scripts::Op,
 };
 
-/// The remaining quarantine that is assumed if it can't be checked: one that is about to end.
+/// If the remaining quarantine can't be read, this much is assumed. Zero would mean no quarantine.
 const ASSUMED_QUARANTINE: Duration = Duration::from_millis(1);
 
 impl Core {
@@ -26,8 +26,8 @@ impl Core {
         let call = RevokeCall { core: self, key, records: [self.keyspace.record(key)], token };
         let attempt = |link| call.attempt(link);
 
-        // A duplicate of this call could revoke the next holder's lease. With a token, it would
-        // find nothing, and report that nothing was revoked. So there is no retry.
+        // There is no retry. Without a token, a duplicate could revoke the next holder's lease.
+        // With one, it would wrongly report that nothing was revoked.
         Ok(self.nodes.call(key, &call.records[0], RetryPolicy::Never, attempt).await?.value)
     }
 }
@@ -53,13 +53,14 @@ impl RevokeCall<'_> {
         let send = |epoch| self.send(&link, epoch);
         let (response, _verdict) = link.perform(Intent::Revoke, send).await?;
         let RevokeResponse { revoked, epoch_state } = response;
-        if revoked.leases == 0 {
-            return link.check_response(revoked, epoch_state).await;
-        }
 
-        // Leases were revoked, so an error of this check must not be returned: it would report no
-        // effect, and could cause a retry.
-        let remaining_quarantine = link.quarantine(epoch_state).await.unwrap_or(ASSUMED_QUARANTINE);
+        let remaining_quarantine = match link.quarantine(epoch_state).await {
+            Ok(remaining) => remaining,
+            Err(error) if revoked.leases == 0 => return Err(error),
+            // This error says that the call had no effect, which is wrong and could cause a retry.
+            Err(_) => ASSUMED_QUARANTINE,
+        };
+        // This fails unless the remaining quarantine is zero.
         revoked.given(remaining_quarantine)
     }
 

@@ -36,12 +36,14 @@ pub(crate) fn sign_off(core: &Core) -> Option<impl Future<Output = Result<()>> +
     })
 }
 
-/// Like [`sign_off`], for a drop or an exit: it logs a failure, and does not try again unless the
-/// process has taken a lock since the last attempt.
+/// Like [`sign_off`], for a drop or an exit, where nobody reads an error. So a failure is logged.
+///
+/// A drop and an exit may follow each other. To avoid a second attempt, this returns `None` unless
+/// the process has taken a lock since the last one.
 pub(crate) fn sign_off_once(core: &Core) -> Option<impl Future<Output = ()> + Send + use<>> {
-    // After a fork, another thread may have held the mutex of the recovery state.
+    // Check for a fork here too, since `longest_ttl` takes a mutex that may have stayed locked.
     core.runtime.ready().ok()?;
-    // Each sign-off resets the longest TTL.
+    // Each lock raises the longest TTL, and each sign-off resets it to zero.
     let has_locked_since_sign_off = !core.process.longest_ttl().is_zero();
     if !has_locked_since_sign_off {
         return None;

@@ -59,8 +59,8 @@ impl KeyspaceListener {
         Self { waiters: Arc::default(), database }
     }
 
-    /// Registers a waiter for this key. One that begins before the backend is connected may get no
-    /// notification.
+    /// Registers a waiter for this key. If the backend is not connected yet, no task can start. The
+    /// waiter then only polls, until a later waiter starts the task.
     pub(super) fn add_waiter(&self, key: &LockKey, redis: &RedisBackend) -> Interest {
         let channel = format!("__keyspace@{}__:{key}", self.database);
         let waiters = Arc::clone(&self.waiters);
@@ -77,9 +77,10 @@ impl KeyspaceListener {
         Interest { waiters, channel, freed }
     }
 
-    /// Starts the listening task, unless it is running. It may have ended with its executor.
+    /// Starts the listening task, or restarts it if its executor has dropped it.
     fn ensure_listening(&self, redis: &RedisBackend) {
-        // A running task has a receiver too.
+        // Only the task keeps a receiver, so a second one means that it is running. Creating ours
+        // first keeps two concurrent callers from both starting a task.
         let receiver = self.waiters.subscribe();
         let is_running = self.waiters.receiver_count() > 1;
         if is_running {
@@ -136,7 +137,8 @@ async fn listen(
         let listening = listen_once(&mut waiters, &connector, channels, is_reconnect);
         let delay = match listening.boxed().await {
             Err(error) if error.kind() == ErrorKind::Denied => {
-                // A rejected password or certificate is `Denied` too, but is logged as an outage.
+                // Log only a missing permission. A rejected password or certificate is `Denied`
+                // too, but that is already logged as an outage.
                 if error.code() == Some("NOPERM") {
                     observe::debug!(%error, "this user may not listen for keys that become free");
                 }
@@ -178,7 +180,11 @@ async fn listen_once(
         };
 
         match event {
-            Event::Message(message) => notify_waiters(waiters, freed_channel(&message).as_slice()),
+            Event::Message(message) => {
+                if FREEING_EVENTS.contains(&message.get_payload_bytes()) {
+                    notify_waiters(waiters, &[message.get_channel_name().to_owned()]);
+                }
+            }
             Event::ChannelsChanged => {
                 let wanted = wanted_channels(waiters);
                 let added: Vec<_> = wanted.difference(&subscribed).cloned().collect();
@@ -211,12 +217,6 @@ fn wanted_channels(waiters: &mut watch::Receiver<WaitersByChannel>) -> BTreeSet<
 
 async fn until_closed(mut waiters: watch::Receiver<WaitersByChannel>) {
     while waiters.changed().await.is_ok() {}
-}
-
-/// The channel of the key that was freed, if one was.
-fn freed_channel(message: &Msg) -> Option<String> {
-    let frees = FREEING_EVENTS.contains(&message.get_payload_bytes());
-    frees.then(|| message.get_channel_name().to_owned())
 }
 
 /// Wakes one waiter on each of these channels.

@@ -34,8 +34,8 @@ impl AcquireReply {
 
 /// Parses the reply to a request for `ttl`.
 ///
-/// `None` means that the script did nothing, because the server has restarted or failed over, and
-/// is in another epoch than the client thinks.
+/// Returns `None` if the server is in another epoch than the client thinks, as after a restart. The
+/// script has then done nothing, and the caller must retry.
 pub(crate) fn acquired(reply: &Value, ttl: Ttl) -> Result<Option<AcquireReply>> {
     let malformed = || unexpected_reply(reply);
     let Value::Array(parts) = reply else {
@@ -105,6 +105,7 @@ fn contention(fields: &[Value], now: ServerTime) -> Option<Box<Contention>> {
     let granted_at = fields.next().and_then(number);
     let held_for = granted_at.map(|granted_at| time_between(granted_at, now));
 
+    // An anonymous holder would tell the caller nothing.
     let holders = fields.filter_map(text).map(Holder::decode);
     let holders = holders.filter(|holder| *holder != Holder::anonymous()).collect();
     Some(Box::new(Contention { reason, retry_after, holders, held_for }))

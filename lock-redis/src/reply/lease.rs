@@ -19,7 +19,7 @@ pub(crate) enum ReleaseReply {
     Released,
     /// The id was released before, and the record still remembers it.
     AlreadyReleased,
-    /// The server does not know the id, `at` this time of its clock. It may have been released.
+    /// The server does not know the id, which may have been released. `at` is the server's time.
     UnknownId { at: ServerTime },
     /// The lease was revoked, has expired, or was reclaimed too late.
     Lost,
@@ -75,7 +75,7 @@ pub(crate) fn extended(reply: &Value, lease_count: usize) -> Result<BatchReply<E
 pub(crate) enum ReclaimReply {
     /// The lease was released or revoked, or another one has superseded it.
     Lost,
-    /// The server has the lease or the release again.
+    /// The server has the lease again. If the lease was released, it remembers that again.
     Restored,
     /// The lease is stored again, but the server may have granted its key in the meantime.
     Late,
@@ -129,6 +129,7 @@ fn parse_downgrade(reply: &Value) -> Option<DowngradeReply> {
     let result = match number(code)? {
         constants::DOWNGRADE_LOST => Ok(Downgrade::Lost),
         constants::DOWNGRADE_DONE => Ok(Downgrade::Downgraded),
+        // The lease with this id is not the one that the caller means.
         constants::DOWNGRADE_WRONG_MODE => Err(id_reused()),
         _ => return None,
     };

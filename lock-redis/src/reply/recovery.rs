@@ -1,7 +1,8 @@
 //! Parses the replies of the heartbeat script and of `pieces.lua`, for recovery.
 //!
 //! A heartbeat renews this process's entry in the server's *registry* of possible holders. A
-//! process's *manifest* lists its leases, and a large one is stored in numbered *pieces*.
+//! process's *manifest* lists its leases. It has a *head*, and numbered *pieces* if it is large.
+//! The *quarantine* is the time at the start of an epoch in which the server grants no new locks.
 
 use std::time::Duration;
 
@@ -12,8 +13,7 @@ use super::{ServerTime, array, duration, number, text};
 use crate::{error::unexpected_reply, scripts::constants};
 
 type ProcessName = String;
-/// A manifest as the server stores it.
-type Manifest = String;
+type ManifestHead = String;
 type Piece = String;
 type PieceNumber = u64;
 type LeaseIdHex = String;
@@ -37,9 +37,9 @@ pub(crate) struct Registered {
     pub(crate) now: ServerTime,
     /// When the server's epoch was first recorded.
     pub(crate) since: ServerTime,
-    /// The earliest end of the quarantine. Zero if there is none.
+    /// The earliest end of the quarantine. Zero if the epoch is open.
     pub(crate) closed: ServerTime,
-    /// Until when this process is registered.
+    /// When this process's registry entry expires. Zero if it has none.
     pub(crate) until: ServerTime,
     pub(crate) awaited: Awaited,
     /// All other processes, if the client asked for them.
@@ -48,20 +48,21 @@ pub(crate) struct Registered {
     pub(crate) alone: bool,
     /// From when leases may be extended during the quarantine. Zero if that is not known.
     pub(crate) extends_from: ServerTime,
-    /// Absent processes whose leases must be reclaimed now, with their manifests.
-    pub(crate) absent: Vec<(ProcessName, Manifest)>,
+    /// The absent processes whose leases this process must now reclaim.
+    pub(crate) absent: Vec<(ProcessName, ManifestHead)>,
     /// The server's `INFO replication`, from before the call has written anything.
     pub(crate) replication: String,
-    /// Processes whose manifests lack pieces, each with the last piece that the server has.
+    /// The manifests of which the server wants more pieces, each with the last piece that it has.
     pub(crate) wanted: Vec<(ProcessName, PieceNumber)>,
     /// The time of the last revocation, as the server stores it. Empty if there was none.
     pub(crate) last_revocation: String,
-    /// Whether the caller is late for this epoch: it was already open before this call, or is so
-    /// old that the caller has counted as absent.
+    /// Whether the epoch had stopped waiting for holders to return before this call. It was either
+    /// open, or so old that a process which had not returned counted as absent.
     pub(crate) was_established: bool,
     /// Replaces `others` if the registry is large or incomplete.
     pub(crate) summary: Option<RegistrySummary>,
-    /// How much longer than their expiries the entries in `others` last. See `heartbeat/lag.lua`.
+    /// The time to add to each expiry in `others`. After a data loss, the server's registry is an
+    /// old copy, and its processes may have renewed their entries since.
     pub(crate) lag: Duration,
 }
 
@@ -76,9 +77,10 @@ pub(crate) struct Awaited {
 }
 
 impl Awaited {
-    /// Returns `false` only if the server certainly does not wait for this process.
+    /// Whether the server may be waiting for the process with this name.
     pub(crate) fn may_include(&self, name: &str) -> bool {
-        self.names.len() < self.count || self.names.iter().any(|awaited| awaited == name)
+        let is_only_sample = self.names.len() < self.count;
+        is_only_sample || self.names.iter().any(|awaited| awaited == name)
     }
 }
 
@@ -87,12 +89,13 @@ impl Awaited {
 pub(crate) struct RegistrySummary {
     /// Until when other processes may hold leases.
     pub(crate) ends: ServerTime,
-    /// How recent a copy of the registry must be, if the server is still waiting for one.
+    /// A server that lacks part of its registry waits for a process to send a copy. That copy must
+    /// be at least as recent as this time. `None` if the server needs no copy.
     pub(crate) needs: Option<ServerTime>,
 }
 
-/// A registered process: its name, until when it may hold leases, and its manifest or empty text.
-pub(crate) type Entry = (ProcessName, ServerTime, Manifest);
+/// A registered process, with the expiry of its entry. The head is empty if the reply omits it.
+pub(crate) type Entry = (ProcessName, ServerTime, ManifestHead);
 
 /// Parses the reply of the heartbeat script.
 pub(crate) fn heartbeat(reply: &Value) -> Result<HeartbeatReply> {
@@ -129,6 +132,7 @@ fn parse_registered(fields: &[Value]) -> Option<Registered> {
         wanted: from_redis_value_ref(fields.next()?).ok()?,
         last_revocation: text(fields.next()?)?.to_owned(),
         was_established: flag(fields.next()?)?,
+        // An empty array means that there is no summary.
         summary: match fields.next()?.as_sequence()? {
             [ends, needs] => Some(parse_summary(ends, needs)?),
             _ => None,
@@ -159,16 +163,16 @@ fn flag(value: &Value) -> Option<bool> {
 /// The reply of `pieces.lua`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PiecesReply {
-    /// As in [`Registered`].
+    /// The time of the last revocation, as the server stores it. Empty if there was none.
     pub(crate) last_revocation: String,
-    /// All revoked leases with their expiries, unless the caller knew of the last revocation.
+    /// All revoked leases with their expiries. Empty if the caller knew of the last revocation.
     pub(crate) revoked: Vec<(LeaseIdHex, ServerTime)>,
     /// One for each process that the caller has asked about.
     pub(crate) manifests: Vec<ManifestPieces>,
 }
 
-/// A manifest, the number of the first piece that follows, and the pieces that the caller lacks.
-type ManifestPieces = (Manifest, PieceNumber, Vec<Piece>);
+/// A manifest's head, and the pieces that the caller lacks. The number is that of the first one.
+type ManifestPieces = (ManifestHead, PieceNumber, Vec<Piece>);
 
 /// Parses the reply of `pieces.lua`.
 pub(crate) fn pieces(reply: &Value) -> Result<PiecesReply> {
@@ -185,6 +189,6 @@ fn parse_pieces(reply: &Value) -> Option<PiecesReply> {
 }
 
 fn parse_manifest_pieces(value: &Value) -> Option<ManifestPieces> {
-    let [manifest, first_number, pieces] = value.as_sequence()? else { return None };
-    Some((text(manifest)?.to_owned(), number(first_number)?, from_redis_value_ref(pieces).ok()?))
+    let [head, first_number, pieces] = value.as_sequence()? else { return None };
+    Some((text(head)?.to_owned(), number(first_number)?, from_redis_value_ref(pieces).ok()?))
 }

@@ -30,7 +30,7 @@ impl ExitHook for Startup {
             return;
         }
 
-        // The sign-off resets this, and undoing it needs the old value.
+        // The sign-off resets the longest TTL that this process has used. Keep it for the undo.
         let longest_ttl = self.process.longest_ttl();
         let Some(signing_off) = ops::sign_off_once(&queue.core) else { return };
 
@@ -39,8 +39,8 @@ impl ExitHook for Startup {
             signing_off.await;
             drop(in_progress);
 
-            // If the process is still running, it may yet take a lock on a replaced primary. So it
-            // must register again.
+            // Normally the process ends during this sleep. If it does not, it may take more locks,
+            // even on a replaced primary. The servers must then know of it, so undo the sign-off.
             runtime.sleep(HEARTBEAT_INTERVAL).await;
             if let Some(process) = process.upgrade() {
                 process.undo_sign_off(longest_ttl);

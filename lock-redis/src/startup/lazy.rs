@@ -5,12 +5,13 @@
 //! wakes them.
 
 use std::{
+    convert::Infallible,
     pin::pin,
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use futures::future::{pending, select};
+use futures::future::{Either, pending, select};
 use leasehold::{Backoff, Effect, Error, ErrorKind, Result, Timestamp, observe, timeout_at};
 use leasehold_net::Timeout;
 
@@ -36,8 +37,8 @@ const PROMPT_SERVER_WAIT: Duration = Duration::from_secs(5);
 const MAX_LOGGED_CAUSES: usize = 8;
 
 impl Startup {
-    /// Starts the connecting task, unless it is running or has succeeded. It may have ended with
-    /// its executor. Returns a receiver for the task's latest error.
+    /// Starts the connecting task, or restarts it if its executor has dropped it. Does nothing once
+    /// the backend is connected. Returns a receiver for the task's latest error.
     pub(crate) fn ensure_connecting(self: &Arc<Self>) -> watch::Receiver<Option<Error>> {
         let mut failure = self.failure.lock();
         let runtime = &self.config.runtime;
@@ -53,16 +54,16 @@ impl Startup {
 
     /// Waits until the backend is connected.
     ///
-    /// This always waits for the first attempt, until that has failed or is taking too long. It
-    /// then waits for retries until `until`, which defaults to one `response_timeout` from now. A
-    /// permanent error is returned immediately.
+    /// `until` limits only the wait for retries, and defaults to one `response_timeout` from now.
     pub(crate) async fn wait(self: &Arc<Self>, until: Option<Timestamp>) -> Result<&Arc<Queue>> {
         let runtime = &self.config.runtime;
         let mut failure = self.ensure_connecting();
         let until = until.unwrap_or_else(|| runtime.now() + self.config.response_timeout.get());
 
-        // Both waits also end when the task does, as it does on success.
+        // Wait for the first attempt to fail or to count as slow. Success closes the channel, which
+        // ends both of these waits.
         failure.wait_for(Option::is_some).await.ok();
+        // Wait for the retries, unless they are pointless.
         timeout_at(runtime.clock(), until, failure.wait_for(is_permanent)).await;
 
         if let Some(queue) = self.connected() {
@@ -77,20 +78,22 @@ impl Startup {
     /// and continues.
     async fn attempt(&self, failure: &watch::Sender<Option<Error>>) -> Result<Arc<Queue>> {
         let dialer = self.dialer()?;
-        // A call that waits for this attempt has a deadline of its own.
+        // A longer quarantine is left to the waiting operations, which have their own deadlines.
         let connecting = self.connect_with(&dialer, QuarantineWait::Shortest);
         let reporting = pin!(self.report_slow_attempt(&dialer, failure));
-        let (result, _unfinished) = select(connecting, reporting).await.factor_first();
-        result
+        match select(connecting, reporting).await {
+            Either::Left((result, _)) => result,
+            Either::Right((Err(invalid_address), _)) => Err(invalid_address),
+        }
     }
 
-    /// Publishes an error once the attempt counts as slow, unless there is one already. It never
-    /// completes successfully, so that the attempt goes on.
+    /// Waits until the attempt counts as slow, and publishes that unless there is an earlier error.
+    /// It then stays pending, so that the attempt goes on.
     async fn report_slow_attempt(
         &self,
         dialer: &Dialer,
         failure: &watch::Sender<Option<Error>>,
-    ) -> Result<Arc<Queue>> {
+    ) -> Result<Infallible> {
         let runtime = &self.config.runtime;
         let patience = match self.config.connection_timeout {
             Timeout::Default(_) => FIRST_CONNECT_WAIT,

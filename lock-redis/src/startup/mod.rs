@@ -1,4 +1,4 @@
-//! The first connection of a backend.
+//! [`Startup`], the state that all clones of a backend share, and how it first connects.
 //!
 //! An attempt connects to the servers, waits for a short quarantine to end, and subscribes.
 //! `RedisBackend::connect` makes one attempt, and returns its error. For `connect_lazy`, `lazy`
@@ -43,14 +43,14 @@ enum QuarantineWait {
     UpToMax,
 }
 
-/// The state that all clones of a backend share. It exists before the backend is connected.
+/// The shared state of a backend. It exists even before the backend is connected.
 pub(crate) struct Startup {
     pub(crate) config: RedisConfig,
     /// This process's recovery state.
     pub(crate) process: Arc<Process>,
+    /// Set by the first successful attempt.
     connected: OnceLock<Arc<Queue>>,
-    /// The error of the last background attempt, which may be that it is taking too long. The
-    /// sender is dropped while no task is connecting.
+    /// The latest error of the task in `lazy`. This channel is closed unless that task is running.
     failure: Mutex<watch::Receiver<Option<Error>>>,
 }
 
@@ -60,12 +60,12 @@ impl Startup {
         config.validate()?;
         config.warn_of_raised_margin();
 
-        let (_, no_task_yet) = watch::channel(None);
+        let (_, closed_channel) = watch::channel(None);
         let startup = Arc::new(Self {
             process: Arc::new(Process::new(&config)?),
             config,
             connected: OnceLock::new(),
-            failure: Mutex::new(no_task_yet),
+            failure: Mutex::new(closed_channel),
         });
         add_exit_hook(&startup.config.runtime, Arc::<Self>::downgrade(&startup));
         Ok(startup)
@@ -105,12 +105,13 @@ impl Startup {
             }
 
             let queue = self.connected.get_or_init(|| Queue::new(core));
-            let has_revocation_listener = self.process.has_locker_synchronized();
-            if has_revocation_listener {
-                queue.listen_for_revocations();
+            if self.process.has_locker_synchronized() {
+                // A locker has called `watch_revocations` before there was a connection.
+                queue.subscribe_for_revocations();
             } else if uses_recovery && !self.config.only_queries {
-                // Recovery needs every process to learn of new holders, even before its first lock.
-                queue.listen_as_witness();
+                // This process may be the only one that learns of a new holder before a server
+                // loses its data. So it subscribes even before its first lock.
+                queue.subscribe_to_all();
             }
             Ok(Arc::clone(queue))
         })
@@ -137,7 +138,7 @@ impl Startup {
     pub(crate) fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.process.watch(listener);
         if let Some(queue) = self.connected() {
-            queue.listen_for_revocations();
+            queue.subscribe_for_revocations();
         }
     }
 }
@@ -148,8 +149,10 @@ async fn wait_for_quarantines(core: &Core, wait: QuarantineWait) {
     let connected_at = core.runtime.now();
     let nodes = core.nodes.reached().await;
     for registration in nodes.iter().filter_map(|node| node.registration()) {
+        // This returns early if the server awaits other processes.
         registration.wait_for_short_quarantine(connected_at + SHORT_QUARANTINE).await;
         if wait == QuarantineWait::UpToMax {
+            // This waits for those processes too, if the quarantine will end in time.
             registration.outlast_quarantine(connected_at + MAX_QUARANTINE_WAIT).await;
         }
     }

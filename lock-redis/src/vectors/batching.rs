@@ -61,6 +61,7 @@ impl Step {
     /// the state of its key.
     async fn run(&self, machine: &Scripted) -> String {
         let key = LockKey::new(KEYS[self.key]).unwrap();
+        // The ids differ in their first half, which is all that a record keeps of a released id.
         let id = LeaseId::from_hex(&format!("{:016x}{:016x}", self.id + 1, 0)).unwrap();
         let Action::Acquire { ttl, min_hold, waits } = self.action else {
             return format!("{:?}", machine.release(&key, id, ReleaseKind::Plain).await);
@@ -77,8 +78,8 @@ impl Step {
     }
 }
 
-/// Runs the steps concurrently, and asserts that they take one script call. They do because the
-/// sending task shares this thread, and so runs only when all of them are queued.
+/// Runs the steps concurrently, and asserts that they take one script call. The sending task shares
+/// this thread, so it runs only once all steps are in the send queue.
 async fn run_batched(machine: &Scripted, steps: &[Step]) -> Vec<String> {
     let server = &machine.server;
     let scripts = || server.calls("eval") + server.calls("evalsha") - server.refusals("NOSCRIPT");
@@ -116,6 +117,7 @@ async fn snapshot(machine: &Scripted) -> Snapshot {
         let mut state = machine.backend.inspect(&LockKey::new(key).unwrap()).await.unwrap();
         for lease in &mut state.leases {
             snapshot.tokens.push(lease.token.get());
+            // The same token everywhere, so that it plays no part in comparing the states.
             lease.token = FencingToken::new(1).unwrap();
         }
         snapshot.states_without_tokens.push(state);

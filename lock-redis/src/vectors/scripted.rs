@@ -15,7 +15,7 @@ use leasehold_test_servers::{RedisServer, resp::Client};
 use leasehold_testkit::vectors::{Answer, Event, Machine, Operation, Outcome};
 
 use crate::{
-    args::{AcquireArgs, ReleaseKind, Ticket, micros},
+    args::{AcquireArgs, ReleaseKind, Ticket, TicketKind, micros},
     backend::RedisBackend,
     config::ScriptPath,
     node::{Priority, RetryPolicy},
@@ -128,7 +128,8 @@ impl Scripted {
         self.waiters.retain(|waiter| waiter.request.id() != id);
     }
 
-    /// Sends a waiter's acquire, with a ticket until its deadline. Returns the token of a grant.
+    /// Sends a waiter's acquire, which keeps it queued until its deadline, but at most for an hour.
+    /// Returns the token if it is granted.
     async fn poll(&self, waiter: &Waiter) -> Result<Option<FencingToken>> {
         let left = Duration::from_micros(waiter.deadline.saturating_sub(self.now));
         let ticket = ticket(left.clamp(Duration::from_micros(1), Duration::from_hours(1)));
@@ -184,7 +185,8 @@ impl Scripted {
                         events.push(Event::Granted { id, token });
                     }
                     Ok(None) => {}
-                    Err(_given_up) => self.remove_waiter(id),
+                    // The server rejects the request, for example because its id was released.
+                    Err(_) => self.remove_waiter(id),
                 }
             }
             events.extend(self.handle_messages().await);
@@ -192,7 +194,8 @@ impl Scripted {
         events
     }
 
-    /// The next deadline of a waiter or expiry of a lease that blocks one, but at most `until`.
+    /// The next time at which a waiter's deadline comes, or a lease on its key expires. Returns
+    /// `until` if that is earlier.
     async fn next_event_time(&self, until: u64) -> u64 {
         let mut times = Vec::new();
         for waiter in &self.waiters {
@@ -264,9 +267,12 @@ impl Scripted {
     }
 }
 
-/// A ticket for a queue entry that lasts for `ttl`.
+/// A ticket for a queue entry that lasts for `ttl` on the scripts' clock.
 pub(super) fn ticket(ttl: Duration) -> Ticket {
-    Ticket { ttl, until: Timestamp::MAX, channel: CHANNEL.into(), line_until: None }
+    // A deadline would be on the real clock, and must not shorten the entry.
+    let never = Timestamp::MAX;
+    let kind = TicketKind::Stay { ttl };
+    Ticket { kind, until: never, channel: CHANNEL.into(), line_until: None }
 }
 
 /// An error is an outcome only if the server has rejected the operation.
