@@ -1,4 +1,4 @@
-//! The values that the backend derives from its settings.
+//! The values that the backend derives from its settings, and a warning if it overrules one.
 //!
 //! Several concern the *quarantine*, the pause of new locks after a server may have lost leases.
 //! Its *margin* allows for an old primary that keeps granting locks after a failover.
@@ -25,18 +25,21 @@ impl RedisConfig {
         self.client_name.clone().unwrap_or_else(client_name::of_program)
     }
 
-    /// How long after it was sent an acquire may still reach the server. For this long, the server
-    /// keeps a *tombstone* of each released lease id, to reject such a late acquire.
+    /// How long after it was sent an acquire may still reach the server. This is the
+    /// `tombstone_ttl` in effect: for that long, the server keeps a *tombstone* of each released
+    /// lease id, to reject such a late acquire.
     pub(crate) fn max_transit(&self) -> Duration {
         self.tombstone_ttl.unwrap_or_else(|| self.min_tombstone_ttl())
     }
 
+    /// How long a request can be in transit before a timeout ends it, plus some slack.
     pub(super) fn min_tombstone_ttl(&self) -> Duration {
         let timeouts = self.response_timeout.get().saturating_add(self.user_timeout.get());
         timeouts.saturating_add(Duration::from_secs(5))
     }
 
-    /// The longest TTL that a lease can have, if there is a limit.
+    /// The longest TTL that a lease can have, if there is a limit. The limit serves the quarantine,
+    /// and only a full quarantine has one by default.
     pub(crate) fn longest_ttl(&self) -> Option<Duration> {
         let is_limited = self.quarantined && (self.max_ttl.is_some() || self.full_quarantine);
         is_limited.then(|| self.max_ttl_or_default())
@@ -77,8 +80,8 @@ impl RedisConfig {
         self.quarantined.then_some(quarantine)
     }
 
-    /// How long a record in use is kept: a day, or the longest lease and its quarantine if that is
-    /// longer.
+    /// The Redis TTL of a lock's record while it is in use. It outlasts the longest lease and its
+    /// quarantine.
     fn record_ttl(&self) -> Duration {
         let longest = self
             .quarantine()

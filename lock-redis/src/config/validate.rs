@@ -52,6 +52,7 @@ impl RedisConfig {
         Ok(())
     }
 
+    /// Some settings are checked by building what they describe, and discarding the result.
     fn check(&self) -> Result<()> {
         Keyspace::new(&self.prefix)?;
         if self.uses_plain_keys() {

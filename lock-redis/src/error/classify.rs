@@ -88,15 +88,18 @@ pub(crate) fn is_migrating(error: &Error) -> bool {
     matches!(error.code(), Some("ASK" | "TRYAGAIN"))
 }
 
-/// Whether the server did not respond. Any other error is a response.
+/// Whether a command may have reached the server, but got no response. An error reply has a code,
+/// and counts as a response.
 pub(crate) fn is_no_response(error: &Error) -> bool {
     error.kind() == ErrorKind::Unavailable
         && error.effect() == Effect::Unknown
         && error.code().is_none()
 }
 
-/// Whether the server has sent an error reply that we don't recognize. Only such replies have both
-/// a code and an unknown effect, apart from that of a script whose key was migrated midway.
+/// Whether the server has sent an error reply that we don't recognize.
+///
+/// Among `Unavailable` errors, these are the ones with both a code and an unknown effect. The one
+/// known reply that has both is from a script whose key was migrated midway, so it is excluded.
 pub(crate) fn is_unknown_rejection(error: &Error) -> bool {
     error.kind() == ErrorKind::Unavailable
         && error.effect() == Effect::Unknown

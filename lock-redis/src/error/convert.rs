@@ -1,8 +1,10 @@
 //! Converts the errors of the `redis` crate, and error replies, into Leasehold's errors.
 //!
 //! The entry points differ in the *effect* that they report: [`connecting`] knows that nothing was
-//! sent, but the failed command in [`command`] may have run. A server's text can repeat a password
-//! or a lease id, so it is quoted only through [`sanitize`].
+//! sent, but the failed command in [`command`] may have run.
+//!
+//! A recognized reply gets our own message, which takes at most a name from the server's text. Any
+//! other text may repeat a password or a lease id, so it is quoted only through [`sanitize`].
 
 use leasehold::{__internal::with_refused_relogin, Effect, Error, ErrorKind};
 use redis::RedisError;
@@ -21,8 +23,9 @@ pub(crate) fn connecting(error: RedisError) -> Error {
     flag_rejected_login(convert_connect_error(error))
 }
 
-/// Marks rejected credentials or certificates, so that jobs and elections keep retrying: they may
-/// be in the middle of a rotation. A missing permission is not marked, and stays permanent.
+/// Marks a rejection of credentials or certificates as one that may pass, since they may be in the
+/// middle of a rotation. Jobs and elections keep retrying after such a *refused relogin*. A missing
+/// permission is not marked, and stays permanent.
 pub(crate) fn flag_rejected_login(error: Error) -> Error {
     let is_rejected = error.kind() == ErrorKind::Denied && error.code() != Some("NOPERM");
     with_refused_relogin(error, is_rejected)
@@ -148,7 +151,7 @@ pub(crate) fn sanitize(text: &str) -> String {
     one_line.chars().take(MAX_QUOTED_CHARS).collect()
 }
 
-/// Removes any echoed arguments from an error, since they may be secret.
+/// Like [`sanitize`], but for the original error, which is kept as the source of ours.
 fn redact(error: RedisError) -> RedisError {
     match error.detail() {
         Some(detail) if detail.contains(ECHOED_ARGS_MARKER) => {

@@ -2,6 +2,7 @@
 //!
 //! [`Facts::read`] parses those that are in `INFO`, which is all that a new connection needs. The
 //! preflight adds the others, from `CONFIG GET`, its own measurements and the client's settings.
+//! Two methods also tell a connection how to deal with the server's eviction policy.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ pub(crate) struct Facts {
     /// Whether the server writes an append-only file.
     pub(crate) aof_enabled: Option<bool>,
     pub(crate) connected_replicas: u32,
-    /// Whether `min-replicas-to-write` is set.
+    /// Whether `min-replicas-to-write` is set. `INFO` does not show its value.
     pub(crate) has_min_replicas: bool,
     /// Whether that setting applies to scripts, which it does not on older servers.
     pub(crate) min_replicas_covers_scripts: bool,
@@ -59,7 +60,8 @@ pub(crate) struct Facts {
     /// Whether the server is sharded behind one address, and the prefix does not keep all keys in
     /// one slot.
     pub(crate) sharded: bool,
-    /// Whether the epoch id is a stored value, because `INFO` does not show it.
+    /// Whether the server's `INFO` lacks the ids that identify an epoch, so that the scripts store
+    /// an id of their own.
     pub(crate) stored_epoch_id: bool,
 
     // From the client's settings:
@@ -144,7 +146,8 @@ impl Facts {
         self.quarantine.is_some_and(|quarantine| quarantine > SHORTEST_QUARANTINE)
     }
 
-    /// Whether records in use must have no Redis TTL, because the server may evict keys with one.
+    /// Whether records in use must be *pinned*, which means that they get no Redis TTL. A
+    /// `volatile-*` policy evicts keys that have one, and an unknown policy may do so.
     pub(crate) fn needs_pinning(&self) -> bool {
         self.stores == Stores::Records
             && self.maxmemory_policy.as_ref().is_none_or(|policy| policy.starts_with("volatile-"))

@@ -10,11 +10,12 @@ use super::{
     finding::{Check, Finding, Severity, finding},
     lost_data::USE_FULL_QUARANTINE,
 };
-use crate::timing::{PROMPT_ROUND_TRIP, SHORTEST_QUARANTINE};
+use crate::timing::PROMPT_ROUND_TRIP;
 
-/// Warns of a round trip that is too long, unless a full quarantine makes up for it.
+/// Warns of a round trip that is too long for the default quarantine. With a full quarantine or
+/// none, it does not matter how soon a holder reconnects.
 pub(super) fn distance(facts: &Facts) -> Option<Finding> {
-    let must_reconnect_soon = facts.quarantine? <= SHORTEST_QUARANTINE;
+    let must_reconnect_soon = facts.quarantine.is_some() && !facts.has_full_quarantine();
     (must_reconnect_soon && facts.round_trip > PROMPT_ROUND_TRIP).then(|| {
         let reason = format!(
             "a round trip takes {} ms, and safe recovery needs at most {} ms: if the server is replaced, a holder on this host can reconnect too late, so two processes can hold one key",
@@ -26,7 +27,8 @@ pub(super) fn distance(facts: &Facts) -> Option<Finding> {
     })
 }
 
-/// Warns of a proxy behind which a dead connection looks like a stalled server.
+/// Warns of a proxy behind which a dead connection looks like a stalled server. This applies even
+/// with a full quarantine, since leases expire while the holder waits on that connection.
 pub(super) fn ignored_knock(facts: &Facts) -> Option<Finding> {
     (facts.knocks == Some(Knocks::Ignored)).then(|| {
         finding(

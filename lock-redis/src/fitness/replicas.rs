@@ -24,7 +24,8 @@ const SHORTEST_SAFE_MAX_LAG: Duration = Duration::from_secs(2);
 const MIN_REPLICAS_COST: &str =
     "Every client's writes then fail while too few replicas are connected";
 
-/// Checks that a partitioned primary stops accepting writes, and that its successor does not.
+/// Checks that a partitioned primary stops accepting writes, and that its successor can still
+/// accept them. In a Cluster, checks only that there is a successor.
 pub(super) fn write_protection(facts: &Facts) -> Option<Finding> {
     // A primary that is partitioned from its Cluster rejects writes without any setting.
     if facts.is_cluster_node {

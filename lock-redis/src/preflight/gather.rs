@@ -1,6 +1,7 @@
 //! Collects the facts about a server for the preflight, from `INFO`, `CONFIG GET` and `TIME`.
 //!
-//! The user may lack the permission for some of these commands. Their facts then stay unknown.
+//! The queries also measure the round trip and the offset of the server's clock. The user may lack
+//! the permission for some of these commands. Their facts then stay unknown.
 
 use std::{str::FromStr, time::Duration};
 

@@ -51,8 +51,10 @@ pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<ServerReport>>>) ->
         }
     }
 
-    // If all nodes are needed, two of them may be one server, with different kinds of keys.
-    if needed < count {
+    // A shared server is allowed if every node is needed anyway, as in a migration between two
+    // kinds of keys on one server.
+    let tolerates_failures = needed < count;
+    if tolerates_failures {
         findings.extend(duplicate_findings(&checked, count, needed));
     }
     findings.extend(merge_findings(&labelled_reports(checked)));

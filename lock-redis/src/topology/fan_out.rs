@@ -12,7 +12,7 @@ use leasehold::{Runtime, Timestamp, timeout_at};
 /// How long the remaining servers get once enough have responded.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Collects the servers' responses deadline a deadline. New connections wait for this, so it must
+/// Collects the servers' responses until a deadline. New connections wait for this, so it must
 /// end before a silent server would count as dead.
 pub(super) struct FanOut<'a, S> {
     responses: S,

@@ -3,7 +3,7 @@
 //! A failover needs the votes of most primaries. So a primary that most of them still name has not
 //! been replaced, which *confirms* it for recovery. Their response is kept as a [`MajorityView`].
 //!
-//! `shard` calls [`Cluster::renew_view`]. Whole slot maps are large, so that has two ways to ask:
+//! The entry point is [`Cluster::renew_view`]. It asks in one of two ways, as slot maps are large:
 //!
 //! - `poll_epochs` reads only the primaries' Cluster epochs. Every failover increases that number,
 //!   so an unchanged one renews the view.
@@ -39,6 +39,7 @@ pub(super) struct MajorityView {
     maps_read_at: Timestamp,
     /// The greatest epoch in those maps.
     epoch: u64,
+    /// When maps with that epoch were first requested.
     epoch_first_read_at: Timestamp,
 }
 
@@ -53,8 +54,9 @@ enum EpochPoll {
 
 impl MajorityView {
     /// The epoch with which a poll can renew this view. `None` if the maps must be read again.
-    fn settled_epoch(&self, now: Timestamp) -> Option<u64> {
-        // The epoch increases with the vote, so a map that was read just then may lack the result.
+    fn epoch_to_poll(&self, now: Timestamp) -> Option<u64> {
+        // The epoch increases when a failover's election begins. A map that was read soon after has
+        // the new epoch, but may still name the old primary.
         let has_election_result =
             self.maps_read_at.since(self.epoch_first_read_at) >= ELECTION_TIME;
         let is_recent = now.since(self.maps_read_at) < HEARTBEAT_INTERVAL;
@@ -74,8 +76,8 @@ impl State {
         self.majority_views.get(&shard_number).filter(|view| view.primary_id == *primary_id)
     }
 
-    fn settled_epoch(&self, shard_number: usize, now: Timestamp) -> Option<u64> {
-        self.majority_view(shard_number)?.settled_epoch(now)
+    fn epoch_to_poll(&self, shard_number: usize, now: Timestamp) -> Option<u64> {
+        self.majority_view(shard_number)?.epoch_to_poll(now)
     }
 
     /// Records a view of each shard whose primary is named in the reports of most primaries.
@@ -119,8 +121,8 @@ impl Cluster {
     /// Asks the primaries to confirm this node as the shard's primary. Afterwards,
     /// [`confirmed_at`](Self::confirmed_at) shows whether they did.
     pub(super) async fn renew_view(&self, shard_number: usize, primary_id: &str, now: Timestamp) {
-        let settled_epoch = self.state.lock().settled_epoch(shard_number, now);
-        if let Some(epoch) = settled_epoch {
+        let epoch_to_poll = self.state.lock().epoch_to_poll(shard_number, now);
+        if let Some(epoch) = epoch_to_poll {
             let needs_maps = match self.poll_epochs(epoch, now).await {
                 EpochPoll::Changed => true,
                 // A new connection may have discarded the view meanwhile.
@@ -135,8 +137,8 @@ impl Cluster {
         self.query_maps(primary_id).await;
     }
 
-    /// Asks the primaries for their epochs. If most are still in `epoch`, renews all views that
-    /// were settled in it.
+    /// Asks the primaries for their epochs. If most are still in `epoch`, renews every view
+    /// that was waiting for a poll of this epoch.
     async fn poll_epochs(&self, epoch: u64, sent: Timestamp) -> EpochPoll {
         let nodes = self.nodes();
         let mut still_needed = self.state.lock().majority();
@@ -152,14 +154,15 @@ impl Cluster {
         }
 
         let views = &mut self.state.lock().majority_views;
-        for view in views.values_mut().filter(|view| view.settled_epoch(sent) == Some(epoch)) {
+        for view in views.values_mut().filter(|view| view.epoch_to_poll(sent) == Some(epoch)) {
             view.confirmed_at = view.confirmed_at.max(sent);
         }
         EpochPoll::Unchanged
     }
 
     /// Reads the primaries' slot maps, until most have named this primary, or one has named its
-    /// successor. The count compares node ids, so it need not wait for the user's `address_map`.
+    /// successor. Primaries are compared by node id, so only a successor's map needs its addresses
+    /// translated by the user's `address_map`.
     async fn query_maps(&self, primary_id: &str) {
         let sent = self.runtime().now();
         let nodes = self.nodes();

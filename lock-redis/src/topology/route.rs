@@ -1,8 +1,8 @@
 //! The retry loop that follows an operation's key from server to server.
 //!
-//! It has two levels. On one server, [`RetryState`] decides whether to try the next connection.
-//! When that gives up, a Cluster may have moved the key: `ClusterRoute::reroute` then picks the
-//! server again, and the retries start over.
+//! [`Nodes::call`] has two nested loops. The inner one retries on one server, for as long as
+//! [`RetryState`] allows. The outer one repeats only in a Cluster, where the key may have moved:
+//! `ClusterRoute::reroute` picks the server again, and the inner loop starts over.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -33,7 +33,7 @@ struct ClusterRoute<'a> {
     owner: SlotOwner,
     /// How often the server has been chosen again.
     reroutes: u32,
-    /// When rerouting ends. `None` until the first failure.
+    /// When rerouting ends, which is one response timeout after it began. `None` until then.
     deadline: Option<Timestamp>,
     /// Whether an attempt on an earlier server may have taken effect.
     may_have_run: bool,
@@ -42,16 +42,16 @@ struct ClusterRoute<'a> {
 /// The server that has a slot, according to the slot map.
 struct SlotOwner {
     node: Arc<Node>,
-    /// How often the map had been read by then, which shows later whether it has been read since.
-    map_reads: u64,
+    /// The version of the map in which this server was looked up.
+    map_version: u64,
 }
 
 impl Nodes {
-    /// Calls `send` with the key's connection (its [`Link`]), until the operation gets a response
-    /// or times out. `record` is the Redis key that determines the slot.
+    /// Calls `send` with a connection (a [`Link`]) to the key's server, until the operation gets a
+    /// response or times out. `record` is the Redis key that selects the server, and `key` selects
+    /// the *lane*: one of that server's connections.
     ///
-    /// This is monomorphized for each operation, so all decisions are in separate, non-generic
-    /// functions.
+    /// This is compiled once for each operation, so all decisions are in non-generic functions.
     #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]
     pub(crate) fn call<T, F: Future<Output = Result<T>>>(
         &self,
@@ -62,19 +62,18 @@ impl Nodes {
     ) -> impl Future<Output = Result<Response<T>>> {
         async move {
             let mut route = Route::to(self, record)?;
-            let mut retries = RetryState::begin(route.node(), retry_policy);
-
             loop {
                 let node = route.node();
+                let mut retries = RetryState::begin(node, retry_policy);
                 let lane = node.lane_of(key);
 
-                // One attempt. A response is returned to the caller from within this block.
-                let final_error = 'attempt: {
+                let last_error = loop {
+                    // Takes the lane's connection, or waits for one.
                     let link = match node.try_link(lane) {
                         Some(link) => link,
                         None => match retries.link(node, lane).await {
                             Ok(link) => link,
-                            Err(error) => break 'attempt Some(error),
+                            Err(error) => break error,
                         },
                     };
 
@@ -89,15 +88,14 @@ impl Nodes {
                             Either::Left((Err(error), _)) | Either::Right((error, _)) => error,
                         }
                     };
-                    retries.failed(node, error).err()
+                    // `failed` returns the error if the operation must not be retried here.
+                    if let Err(error) = retries.failed(node, error) {
+                        break error;
+                    }
                 };
 
-                // The retries on this server have ended. In a Cluster, another one may own the key.
-                if let Some(error) = final_error {
-                    let Route::Cluster(cluster_route) = &mut route else { return Err(error) };
-                    cluster_route.reroute(error, retry_policy).await?;
-                    retries = RetryState::begin(route.node(), retry_policy);
-                }
+                let Route::Cluster(cluster_route) = &mut route else { return Err(last_error) };
+                cluster_route.reroute(last_error, retry_policy).await?;
             }
         }
     }
@@ -144,19 +142,22 @@ impl ClusterRoute<'_> {
             let deadline = *self.deadline.get_or_insert(now + response_timeout);
 
             let attempt_may_have_run = error.effect() != Effect::None;
+            let is_out_of_time = now >= deadline;
             let must_not_repeat = attempt_may_have_run && retry_policy == RetryPolicy::Never;
-            if now >= deadline || must_not_repeat || !may_have_another_server(&error) {
+            let is_routing_error = may_have_another_server(&error);
+            if is_out_of_time || must_not_repeat || !is_routing_error {
                 return Err(unknown_effect_if(error, self.may_have_run));
             }
 
-            // `MOVED` means that another server has the slot. Otherwise the slot is being migrated,
-            // and parts of the key are on both servers, or no server has the slot yet.
+            // `MOVED` shows that the map is outdated. The other routing errors just take time: the
+            // slot is being migrated, or has no server yet.
             let has_moved = error.code() == Some("MOVED");
             if has_moved {
                 // Reading the map holds an async mutex. It runs on the backend's runtime, so that
                 // a caller whose thread is blocked does not keep that mutex locked.
                 runtime.run(self.read_map_from_owner()).await;
             }
+            // The first redirect is followed at once, since the new map should be right.
             let is_first_redirect = has_moved && self.reroutes == 0;
             if !is_first_redirect {
                 runtime.sleep(RETRY_BACKOFF.delay(self.reroutes, runtime.entropy())).await;
@@ -174,15 +175,15 @@ impl ClusterRoute<'_> {
     fn read_map_from_owner(&self) -> impl Future<Output = ()> + Send + use<> {
         let cluster = Arc::clone(self.cluster);
         let node = Arc::clone(&self.owner.node);
-        let map_reads = self.owner.map_reads;
-        async move { cluster.follow_redirect(node.connector().address(), map_reads).await }
+        let map_version = self.owner.map_version;
+        async move { cluster.follow_redirect(node.connector().address(), map_version).await }
     }
 }
 
 impl SlotOwner {
     fn look_up(cluster: &Cluster, slot: usize) -> Result<Self> {
-        let map_reads = cluster.state.lock().map_reads;
+        let map_version = cluster.state.lock().map_version;
         let node = cluster.owner_of(slot).ok_or_else(|| cluster.unserved_error(slot))?;
-        Ok(Self { node, map_reads })
+        Ok(Self { node, map_version })
     }
 }

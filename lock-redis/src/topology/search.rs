@@ -30,7 +30,7 @@ struct Candidates {
 struct Progress {
     /// How many nodes of the known Cluster have responded.
     known_responses: usize,
-    /// The suspect's report, unless another node's complete map has replaced the need for it.
+    /// The suspect's report, as a fallback. It is discarded once another node has a complete map.
     suspect_report: Option<Report>,
     /// The most complete foreign report from a host in the URL.
     foreign_report: Option<Report>,
@@ -125,6 +125,7 @@ impl Cluster {
             let server = report.from.to_string();
             observe::warn!(server, "no known node answers: using the new Cluster at this host");
             let state = &mut *self.state.lock();
+            // The new Cluster's epochs start over, but recovery needs a number that keeps growing.
             state.earlier_epochs += state.epoch;
             return self.install(state, &report);
         }

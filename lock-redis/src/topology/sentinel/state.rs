@@ -1,32 +1,33 @@
 //! What this process has learned from its searches, each of which queries all Sentinels.
 //!
-//! [`Sentinels`](super::Sentinels) keeps this behind a mutex. The main rule is in [`State::learn`]:
-//! a Sentinel that has missed a failover must not lead the process back to the old primary.
+//! [`Sentinels`](super::Sentinels) keeps the [`State`] behind a mutex. The main rule is in
+//! [`State::accept_primary`]: Sentinels that have missed a failover must not lead the process back
+//! to the old primary. [`PreflightFacts`] are kept here too, but don't affect that choice.
 
 use std::time::Duration;
 
 use leasehold::{Error, Result, Timestamp, observe};
 use redis::ConnectionAddr;
 
-use super::tally::Tally;
+use super::tally::{Agreement, Tally};
 use crate::{fitness::Finding, recovery::Confirmation};
 
 #[derive(Default)]
 pub(super) struct State {
+    // For connecting:
     pub(super) last_search: Option<FinishedSearch>,
+    /// `None` until a search has found the primary.
     pub(super) latest_failover: Option<Failover>,
+    /// The epoch id of the primary that was connected last, which changes with a restart or a
+    /// promotion. `Sentinels::verify` sets it, so it is `None` before the first connection.
+    pub(super) connected_epoch_id: Option<String>,
+
+    // For recovery, which needs evidence that its server is still the primary:
+    confirmed: Option<ConfirmedPrimary>,
     /// How many replicas the Sentinels know. Each of them may be promoted.
     pub(super) replicas: usize,
-    confirmed: Option<ConfirmedPrimary>,
-    /// The preflight's finding if the Sentinels of the last search could not safely confirm the
-    /// primary.
-    pub(super) finding: Option<Finding>,
-    has_warned_of_unsafe_url: bool,
-    /// The `down-after-milliseconds` in the last response.
-    pub(super) down_after: Option<Duration>,
-    /// The epoch id of the primary that was connected last, which changes with a restart or a
-    /// promotion. `None` before the first connection.
-    pub(super) connected_epoch_id: Option<String>,
+
+    pub(super) preflight: PreflightFacts,
 }
 
 pub(super) struct FinishedSearch {
@@ -37,7 +38,7 @@ pub(super) struct FinishedSearch {
 
 /// A failover that a Sentinel has reported.
 pub(super) struct Failover {
-    /// Increases with each failover.
+    /// Increases with each failover. The original primary has the number 0.
     pub(super) number: u64,
     primary: ConnectionAddr,
     last_reported_at: Timestamp,
@@ -61,8 +62,73 @@ impl State {
         (confirmed.address == *primary).then_some(confirmed.confirmation)
     }
 
-    /// Keeps what the preflight needs, and warns once if the URL is unsafe.
-    pub(super) fn record_finding(&mut self, tally: &Tally, primary_name: &str) {
+    /// Updates the number of replicas. Overlooking a replica is unsafe, so any response can raise
+    /// the number, but only a majority can lower it.
+    pub(super) fn record_replicas(&mut self, tally: &Tally) {
+        let counts = tally.responses.iter().map(|response| response.replicas);
+        let Some(reported) = counts.max() else { return };
+        self.replicas = if tally.has_majority() { reported } else { reported.max(self.replicas) };
+    }
+
+    /// Returns the primary that the search begun at `sent` has found, and records its failover and
+    /// any confirmation. Returns `None` if no Sentinel has responded, or they name an old primary.
+    ///
+    /// `margin` is how long a replaced primary may keep serving.
+    pub(super) fn accept_primary(
+        &mut self,
+        tally: &Tally,
+        sent: Timestamp,
+        margin: Duration,
+    ) -> Option<ConnectionAddr> {
+        let newest = tally.newest()?;
+
+        if let Some(known) = &self.latest_failover
+            && newest.failover < known.number
+            && !known.was_forgotten(tally, sent, margin)
+        {
+            // These Sentinels have missed the known failover, and may be partitioned with the old
+            // primary. Their response is usable only if it names the right address anyway.
+            if newest.primary != known.primary {
+                return None;
+            }
+        } else {
+            self.latest_failover = Some(Failover {
+                number: newest.failover,
+                primary: newest.primary.clone(),
+                last_reported_at: sent,
+            });
+        }
+
+        if let Agreement::Majority { age } = tally.agreement() {
+            let confirmation = Confirmation { sent, age };
+            self.confirmed =
+                Some(ConfirmedPrimary { address: newest.primary.clone(), confirmation });
+        }
+        Some(newest.primary.clone())
+    }
+}
+
+impl Failover {
+    /// Whether the Sentinels were set up again since this failover, which restarts their numbering.
+    /// That is assumed if a majority agrees, and nobody has reported this failover for `margin`.
+    fn was_forgotten(&self, tally: &Tally, sent: Timestamp, margin: Duration) -> bool {
+        tally.has_majority() && sent.since(self.last_reported_at) >= margin
+    }
+}
+
+/// What the preflight reports about the Sentinels, from the last search that got a response.
+#[derive(Default)]
+pub(super) struct PreflightFacts {
+    /// Why the Sentinels could not safely confirm the primary. `None` if they could.
+    pub(super) finding: Option<Finding>,
+    /// The Sentinels' setting `down-after-milliseconds`.
+    pub(super) down_after: Option<Duration>,
+    has_warned_of_unsafe_url: bool,
+}
+
+impl PreflightFacts {
+    /// Updates the facts. An unsafe URL is also logged once, since the preflight may never run.
+    pub(super) fn record(&mut self, tally: &Tally, primary_name: &str) {
         let Some(last_response) = tally.responses.last() else { return };
         self.down_after = last_response.down_after;
         self.finding = tally.finding(primary_name);
@@ -74,50 +140,5 @@ impl State {
             self.has_warned_of_unsafe_url = true;
             observe::warn!(reason, remedy, "unsafe url of Sentinels");
         }
-    }
-
-    /// Records the responses to a search that began at `sent`. Returns the primary after the latest
-    /// failover, if they name it.
-    ///
-    /// Sentinels that know only an earlier failover may be partitioned with the old primary. They
-    /// are believed only if they are a majority, and no Sentinel has reported the later failover
-    /// for the time of `margin`. The Sentinels must then have been set up again.
-    pub(super) fn learn(
-        &mut self,
-        tally: &Tally,
-        sent: Timestamp,
-        margin: Duration,
-    ) -> Option<ConnectionAddr> {
-        let newest = tally.newest()?;
-        let majority_age = tally.age_of_majority(&newest.primary);
-        let has_majority = majority_age.is_some();
-
-        // Only a majority can lower the number of replicas.
-        let replicas = tally.responses.iter().map(|response| response.replicas).max()?;
-        self.replicas = if has_majority { replicas } else { replicas.max(self.replicas) };
-
-        let missed_failover = self.latest_failover.as_ref().filter(|latest| {
-            let were_set_up_again = has_majority && sent.since(latest.last_reported_at) >= margin;
-            newest.failover < latest.number && !were_set_up_again
-        });
-        match missed_failover {
-            Some(latest) if latest.primary != newest.primary => return None,
-            // The responses are outdated, but they name the right primary anyway.
-            Some(_) => {}
-            None => {
-                self.latest_failover = Some(Failover {
-                    number: newest.failover,
-                    primary: newest.primary.clone(),
-                    last_reported_at: sent,
-                });
-            }
-        }
-
-        if let Some(age) = majority_age {
-            let confirmation = Confirmation { sent, age };
-            self.confirmed =
-                Some(ConfirmedPrimary { address: newest.primary.clone(), confirmation });
-        }
-        Some(newest.primary.clone())
     }
 }
