@@ -2,24 +2,25 @@
 --
 -- The numbered steps run in order, and the first one that can decide the request replies.
 --
--- Keys:
---   1..n  the records of the lock keys (see `record.lua`)
+-- Keys: the records of the lock keys (see `record.lua`)
 -- Arguments (`group.lua` passes only the first four):
 --   1  the claim: `<id> <minimum hold> - <holder>`
 --   2  the TTL
 --   3  the start of a new record: `lh1 - <epoch id>`
---   4  empty to try once, or `<ticket TTL> <channel>` to wait. The waiter stays queued for that
---      TTL, and its process listens on the channel. A TTL of 0 marks the last call of a waiter
---      at its deadline, which takes a lease that was granted meanwhile, or leaves the queue.
---   5  the mode: `x` for exclusive, or `s<permits>.<limit>`
---   6  the quarantine: a time while the server grants nothing after a data loss (see `epoch.lua`)
---   7  optional: the TTL of the ticket that keeps all waiters of this process queued
+--   4  one of:
+--        empty                     try once
+--        `<ticket TTL> <channel>`  wait. The ticket keeps the waiter queued for that long, and its
+--                                  process subscribes to the channel.
+--        `0 <channel>`             a waiter's last call, at its deadline. It takes a lease that was
+--                                  granted meanwhile, or else leaves the queue.
+--   5  the mode: `x` for exclusive, or `s<permits>.<limit>`, where a read lock has the limit 0
+--   6  a time if the server is in quarantine: it grants nothing after a data loss (see `epoch.lua`)
+--   7  optional: the TTL of one ticket for all waiters of this process
 -- Replies:
 --   {ACQUIRE_GRANTED, now, token, TTL}
 --   {ACQUIRE_HELD, now, reason, retry after, granted, holders...}
---   {ACQUIRE_QUEUED, now, waiters ahead, reason, retry after, granted, holders...}
---   {ACQUIRE_STILL_QUEUED, now, waiters ahead, reason, retry after, granted, holders...}
---   {ACQUIRE_ID_REUSED}
+--   {ACQUIRE_QUEUED or ACQUIRE_STILL_QUEUED, now, waiters ahead, reason and the rest as above}
+--   {ACQUIRE_ID_REUSED}  the id can't be granted: it has ended, or belongs to another request
 --   {ACQUIRE_LIMIT_MISMATCH, the limit in use}
 --   {ACQUIRE_WRONG_EPOCH}
 --
@@ -27,9 +28,9 @@
 --   clock.lua       now
 --   record.lua      now_us, load_record, save_record
 --   tombstones.lua  is_retired, add_tombstones
---   shared.lua      remove_expired
+--   shared.lua      remove_expired_shared
 --   lease.lua       next_expiry, is_compatible, next_token, grant, find_lease, renew_lease,
---                   is_given_up, append_holders
+--                   is_released_in_hold, append_holders
 --   queue.lua       has_live_ticket, find_waiter, dequeue, renew_ticket, enqueue,
 --                   refresh_waiter_limit
 --   handoff.lua     serve_waiters
@@ -43,12 +44,13 @@ local ticket_ttl, channel = string.match(ARGV[4], '^(%d+) (%S+)$')
 local may_wait, is_last_call = ticket_ttl ~= nil, ticket_ttl == '0'
 local quarantine = ARGV[6] or ''
 
--- Load all records first, so that a foreign one fails the script before it changes anything.
+-- Load all records first, so that another application's value fails the script before it writes.
 local records = {}
 for i, key in ipairs(KEYS) do records[i] = load_record(key) end
-for _, record in ipairs(records) do remove_expired(record) end
+for _, record in ipairs(records) do remove_expired_shared(record) end
 
--- The ticket of the whole process is stored among the tombstones (see `has_live_ticket`).
+-- Renew the ticket of the whole process. It is stored under the process's channel in the set of
+-- tombstones (ended ids), since that is the record's set of expiring members.
 if ARGV[7] then add_tombstones(records[1], { channel }, now_us + ARGV[7]) end
 
 local function save_and_reply(reply)
@@ -74,8 +76,9 @@ local function reply_contended(record, reply, waiters_ahead)
   return save_and_reply(append_holders(record, reply))
 end
 
--- 1. The id may hold the lease already: the client retries after a lost reply, and to accept an
--- offer. A retry finds the same mode and token on every key. Anything else is a reused id.
+-- 1. The id may hold the lease already. The client retries after a lost reply, and to extend the
+-- short lease that a waiter is offered (see `handoff.lua`). A retry finds the same mode and token
+-- on every key. Anything else is a reused id.
 local keys_held = 0
 local existing_lease, released_record = nil, nil
 for _, record in ipairs(records) do
@@ -87,14 +90,17 @@ for _, record in ipairs(records) do
     end
 
     keys_held, existing_lease = keys_held + 1, lease
-    if is_given_up(record, request.id, lease) then released_record = released_record or record end
+    if is_released_in_hold(record, request.id, lease) then
+      released_record = released_record or record
+    end
   elseif is_retired(record, request.id) then
     return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
   end
 end
 
 if keys_held == #records then
-  -- Only the minimum hold is left of the lease, and its id can't be granted again.
+  -- The lease was released, and only its minimum hold blocks the key. The id can't be granted
+  -- again, so waiting would be pointless. A single attempt just finds the key held.
   if released_record then
     if may_wait then return save_and_reply({ {{ACQUIRE_ID_REUSED}} }) end
     return reply_contended(released_record, { {{ACQUIRE_HELD}}, now }, released_record.waiter_count)
@@ -139,13 +145,14 @@ for _, record in ipairs(records) do
   end
 end
 
--- 3. Only an open epoch grants or queues. In any other, a key may only look free because its lease
--- was lost. A missing floor reveals a flush, which the client has yet to learn of.
+-- 3. After a data loss, a key may only look free, so nothing is granted or queued until the new
+-- epoch opens. If nothing blocks the grant but the token floor is missing, the server was flushed.
 local blocker, quarantine_end = grant_blocker(records, request.epoch_id, quarantine)
 if blocker == 'wrong epoch' or (not blocker and not ensure_floor(request.epoch_id)) then
   return save_and_reply({ {{ACQUIRE_WRONG_EPOCH}} })
 end
 if blocker == 'quarantine' then
+  -- If a key has a conflicting holder, that is the more useful reason to report.
   for _, record in ipairs(records) do
     if not is_compatible(record, request) then
       return reply_contended(record, { {{ACQUIRE_HELD}}, now }, 0)
@@ -155,7 +162,7 @@ if blocker == 'quarantine' then
 end
 for _, record in ipairs(records) do enter_epoch(record, request.epoch_id) end
 
--- 4. A last call that has found no lease leaves the queue, and its id is never granted.
+-- 4. A last call that has found no lease leaves the queue. Its id ends, and the reply says so.
 local first_record = records[1]
 if is_last_call then
   local waiter = find_waiter(first_record, request.id)
@@ -176,6 +183,7 @@ for _, record in ipairs(records) do
       return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
     end
 
+    -- A single attempt renews no ticket, so it keeps the position only if the old one is live.
     if may_wait then renew_ticket(record, waiter, ticket_ttl) end
     if may_wait or has_live_ticket(record, waiter) then
       position = waiter.position

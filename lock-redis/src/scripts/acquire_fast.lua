@@ -2,18 +2,23 @@
 -- single attempt, or appends a waiter to the queue, without parsing the whole record. Other cases
 -- fall through to `acquire.lua`, which describes the keys, arguments and replies.
 --
--- This is part of `decide` in `group.lua`, which passes the record's text as `stored`. See
--- `record.lua` for its format: `{{expiry}}` expands to the first and last index of that column,
--- and `{{first hold}}` to one index. Times have a fixed width, and are compared as strings.
+-- This is part of `decide` in `group.lua`, which passes the record's text as `stored`:
+--
+--   lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> <extras> <holder>
+--
+-- `record.lua` explains these columns. `{{expiry}}` expands to the first and last index of one, and
+-- `{{first hold}}` to one index. Times have a fixed width, and are compared as strings.
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua  now
 
 local call, sub, match, format = redis.call, string.sub, string.match, string.format
 
--- This runs once. Each `break` falls through to `acquire.lua`, before anything is written.
+-- The loop runs once. Each `break` falls through to `acquire.lua`, before anything is written.
 repeat
   if not stored then break end
+  -- The claim is `<id> <minimum hold> - <holder>`, and `ARGV[3]` is `lh1 - <epoch id>`. The last
+  -- argument is empty for a single attempt, and `<ticket TTL> <channel>` for a waiter.
   local key, claim, ttl, ticket_and_channel = KEYS[1], ARGV[1], ARGV[2], ARGV[4]
 
   local expiry = sub(stored, {{expiry}})
@@ -37,7 +42,7 @@ repeat
   local extras_start, extras_end = match(stored, '^%w+ ()%S+() ', {{first hold}})
   local has_extras = string.byte(stored, extras_start) ~= {{NO_EXTRAS_BYTE}}
 
-  -- A single attempt is rejected.
+  -- A single attempt is rejected. The reply ends in the retry delay, the grant time and the holder.
   if ticket_and_channel == '' then
     if has_extras then break end
     return {
@@ -46,7 +51,8 @@ repeat
     }
   end
 
-  -- The only extras allowed are optional tombstones, followed by a queue without a semaphore limit.
+  -- Any extras must be `[t<expiry of the tombstones>]q<head>.<tail>.<waiters>.0.0`: a queue without
+  -- a semaphore limit, and no shared leases.
   local tombstones, head, tail, waiter_count, parsed_end = '', '1', 0, 0, extras_end
   if has_extras then
     tombstones, head, tail, waiter_count, parsed_end =
@@ -59,12 +65,12 @@ repeat
   local has_short_ttl = is_released and waiter_count == 0
   if needs_compaction or has_short_ttl then break end
 
-  -- The id may have been given up, or be queued already.
+  -- The id may have a tombstone, which says that it has ended, or be queued already.
   local queue_key = key .. ':w'
   if tombstones ~= '' and call('ZSCORE', key .. ':t', id) then break end
   if waiter_count ~= 0 and call('HGET', queue_key, id) then break end
 
-  -- Append the waiter, in the format of `queue.lua`. An exclusive one has 0 permits and limit 0.
+  -- Append the waiter: `<ticket expiry> <since> <channel> <permits> <limit> <ttl> <claim>`.
   local position = format('%d', tail + 1)
   local space = string.find(ticket_and_channel, ' ', 1, true)
   local ticket_expiry = format('%016d', now + sub(ticket_and_channel, 1, space))

@@ -3,16 +3,17 @@
 
 use super::{Dialect, Script, Settings, parts};
 
-/// Defines `FLOOR_KEY` and `EPOCH_KEY`. The former holds the token floor, a lower bound for new
+/// Defines `floor_key` and `EPOCH_KEY`. The former holds the token floor, a lower bound for new
 /// fencing tokens. The latter holds the epoch's state, which says whether the server may grant.
-const KEY_NAMES: &str = "local FLOOR_KEY, EPOCH_KEY = '{{prefix}}:floor', '{{prefix}}:life'\n";
+const KEY_NAMES: &str = "local floor_key, EPOCH_KEY = '{{prefix}}:floor', '{{prefix}}:life'\n";
 
-/// Defines `FLOOR_KEY` in a Cluster, where each slot has its own floor. It also leaves only the
-/// records in `KEYS`, as the scripts expect:
+/// Defines `floor_key` in a Cluster, where each slot has its own floor. It also redefines `KEYS` as
+/// only the records (the main Redis key of each lock), which is what the scripts expect:
 ///
-/// - A call for one lock key declares all its Redis keys, with the record first and the floor last.
-/// - A call for several declares none, and passes their records and then their floors in `ARGV`.
-const KEY_NAMES_IN_CLUSTER: &str = "local FLOOR_KEY, KEYS = KEYS[#KEYS], \
+/// - A call for one lock declares all its Redis keys, with the record first and the floor last.
+/// - A call for several locks may span slots, so it declares no keys. The first half of `ARGV` has
+///   the records, and the second half their floors. The script then sets `floor_key` for each.
+const KEY_NAMES_IN_CLUSTER: &str = "local floor_key, KEYS = KEYS[#KEYS], \
     #KEYS > 0 and {KEYS[1]} or {unpack(ARGV, 1, #ARGV / 2)}\n";
 
 /// Defines `EPOCH_KEY` in a Cluster, where a script gets it as the last argument.
@@ -36,15 +37,16 @@ impl Builder<'_> {
         Script::assemble(&[&[first_line.as_str()], parts].concat(), self.settings, self.dialect)
     }
 
-    /// A script that also uses `FLOOR_KEY`.
+    /// A script that also uses `floor_key`.
     pub(super) fn with_floor(&self, flags: Flags, parts: &[&str]) -> Script {
         let key_names = if self.settings.cluster { KEY_NAMES_IN_CLUSTER } else { KEY_NAMES };
         self.script(flags, &[&[key_names], parts].concat())
     }
 
-    /// A script that also uses `FLOOR_KEY` and `EPOCH_KEY`.
+    /// A script that also uses `floor_key` and `EPOCH_KEY`.
     pub(super) fn with_epoch(&self, flags: Flags, parts: &[&str]) -> Script {
         if !self.settings.cluster {
+            // Outside a Cluster, `with_floor` defines both.
             return self.with_floor(flags, parts);
         }
 
@@ -58,8 +60,8 @@ impl Builder<'_> {
             return flags.shebang().to_owned();
         }
 
-        // A Lua expression for a key that never exists. Next to a plain key, which other
-        // applications share, such a name could be in use, so there it begins with our prefix.
+        // A Lua expression for a key that never exists, derived from the script's first key. A
+        // plain key is named by the user, so a name derived from it might be another application's.
         let missing_key = if self.settings.plain { "'{{prefix}}:-'" } else { "KEYS[1] .. ':-'" };
         flags.noop_write(missing_key)
     }

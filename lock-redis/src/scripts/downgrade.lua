@@ -1,8 +1,7 @@
 -- Turns an exclusive lease into a read lock, or returns some permits of a shared lease. Then grants
 -- the key to the waiters that have become compatible.
 --
--- Keys:
---   1  the record of the lock key (see `record.lua`)
+-- Key: the record of the lock key (see `record.lua`)
 -- Arguments:
 --   1  the lease id
 --   2  the epoch id
@@ -18,9 +17,9 @@
 --   clock.lua   now
 --   record.lua  load_record, save_record
 --   hold.lua    is_held
---   shared.lua  remove_expired
+--   shared.lua  remove_expired_shared
 --   lease.lua   find_lease
---   epoch.lua   hand_off
+--   epoch.lua   serve_if_open
 --   narrow.lua  narrow_lease
 
 local id = ARGV[1]
@@ -29,7 +28,7 @@ local permits_to_keep = tonumber(ARGV[4] or '')
 local caller_channel = ARGV[5]
 
 local record = load_record(KEYS[1])
-remove_expired(record)
+remove_expired_shared(record)
 local lease = find_lease(record, id)
 
 -- An exclusive lease has no `permits`. A retry finds the lease in the requested mode already, which
@@ -60,6 +59,7 @@ else
   outcome = make_read_lock()
 end
 
-if outcome == {{DOWNGRADE_DONE}} then hand_off(record, epoch_id, quarantine, caller_channel) end
+local is_done = outcome == {{DOWNGRADE_DONE}}
+if is_done then serve_if_open(record, epoch_id, quarantine, caller_channel) end
 if record.dirty then save_record(record) end
 return { now, outcome }

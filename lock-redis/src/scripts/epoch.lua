@@ -10,20 +10,24 @@
 --                 empty         the epoch is open
 --                 VERIFY_EPOCH  the epoch is open, but the script must verify its id
 --
+-- Before a new grant, a script calls `grant_blocker`, `ensure_floor` and `enter_epoch`. One that
+-- has freed a key calls `serve_if_open`, which passes the key on to its waiters.
+--
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   record.lua   now_us, NO_EPOCH, cached_floor
 --   queue.lua    waiter_at, drop_queue
 --   handoff.lua  serve_waiters
 --   server.lua   verify_epoch_id, is_same_epoch, was_migrated
---   builder.rs   EPOCH_KEY, FLOOR_KEY
+--   builder.rs   EPOCH_KEY, floor_key
 
 -- Returns what prevents a grant: nil for nothing, 'wrong epoch' if the client's epoch id is out of
 -- date, or 'quarantine' followed by the time by which that ends.
 local function grant_blocker(records, epoch_id, quarantine)
   if epoch_id == NO_EPOCH then return nil end
 
-  -- `INFO` is expensive, so the id is verified only on request, or if a record disagrees. A stored
-  -- id is always verified, since a proxy may keep its connections across a restart.
+  -- Verifying the id with `INFO` is expensive, so it happens only on request, or if a record has
+  -- another id. Behind a proxy, the id is stored in a key instead. That is always verified, since
+  -- the proxy may keep its connections across a restart.
   local must_verify = {{stored_epoch_id}} or quarantine == '{{VERIFY_EPOCH}}'
   for _, record in ipairs(records) do
     if record.epoch_id ~= epoch_id and record.epoch_id ~= NO_EPOCH then must_verify = true end
@@ -35,22 +39,22 @@ local function grant_blocker(records, epoch_id, quarantine)
   return 'quarantine', math.max(quarantine_end, now_us + {{MIN_RETRY_DELAY}})
 end
 
--- Returns whether the token floor (see `read_floor` in `record.lua`) exists, after creating it if
--- the epoch is open.
+-- Returns whether the token floor exists, the Redis key with a lower bound for fencing tokens. It
+-- creates a missing floor if the epoch is open, and caches an existing one for `next_token`.
 --
 -- This detects a flush, which changes no epoch id and closes no connection. No other code creates
 -- the floor, so a flushed server has none, and grants nothing until a heartbeat opens a new epoch.
 local function ensure_floor(epoch_id)
   if epoch_id == NO_EPOCH then return true end
 
-  cached_floor = redis.call('GET', FLOOR_KEY)
+  cached_floor = redis.call('GET', floor_key)
   if cached_floor then return true end
 
   -- The state is `<epoch id> <start> <closed until, or 0> ...`, or an operator's `open`.
   local epoch_state = redis.pcall('GET', EPOCH_KEY)
 
-  -- In a Cluster, the read fails while the key's slot migrates. Meanwhile the epoch counts as open,
-  -- unless the server has ever been flushed.
+  -- In a Cluster, the read fails with an error table while the key's slot migrates. Meanwhile the
+  -- epoch counts as open, unless the server has ever been flushed.
   if type(epoch_state) == 'table' then
     local stats = tostring(redis.pcall('INFO', 'commandstats'))
     epoch_state = not string.find(stats, 'cmdstat_flush%a+:calls=[1-9]') and 'open'
@@ -64,10 +68,10 @@ local function ensure_floor(epoch_id)
     if not start_if_open then return false end
     floor = start_if_open - 1
   end
-  return redis.call('SET', FLOOR_KEY, string.format('%016d', floor){{ttl_option}})
+  return redis.call('SET', floor_key, string.format('%016d', floor){{ttl_option}})
 end
 
--- Stamps a record with the id of the open epoch.
+-- Stamps a record with the id of the open epoch, and drops a queue from before a data loss.
 local function enter_epoch(record, epoch_id)
   if epoch_id == NO_EPOCH or record.epoch_id == epoch_id then return end
 
@@ -75,6 +79,7 @@ local function enter_epoch(record, epoch_id)
   -- queue is dropped, and those who still wait join again.
   if record.waiter_count > 0 then
     local waiter = waiter_at(record, record.tail) or waiter_at(record, record.head)
+    -- Nothing was lost if only the epoch's id has changed, or if the queue came by slot migration.
     local is_queue_intact = is_same_epoch(record.epoch_id, epoch_id)
       or (waiter and was_migrated(record.epoch_id, waiter.since))
     if not is_queue_intact then drop_queue(record) end
@@ -84,7 +89,7 @@ local function enter_epoch(record, epoch_id)
 end
 
 -- Grants what has become free to the waiters, if the epoch allows grants.
-local function hand_off(record, epoch_id, quarantine, caller_channel)
+local function serve_if_open(record, epoch_id, quarantine, caller_channel)
   if record.waiter_count == 0 or grant_blocker({ record }, epoch_id, quarantine) then return end
 
   enter_epoch(record, epoch_id)

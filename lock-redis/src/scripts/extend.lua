@@ -15,12 +15,12 @@
 --   clock.lua   now
 --   record.lua  load_record, save_record
 --   hold.lua    is_held
---   shared.lua  remove_expired
+--   shared.lua  remove_expired_shared
 --   lease.lua   find_lease, renew_lease
 
 local function extend(key, id, ttl)
   local record = load_record(key)
-  remove_expired(record)
+  remove_expired_shared(record)
 
   local lease = find_lease(record, id)
   if not is_held(lease) then
@@ -36,11 +36,9 @@ end
 
 local reply = { now }
 for i, key in ipairs(KEYS) do
-  -- An error on one key must not cost the other leases their renewal.
+  -- An error on one key must not cost the others their renewal. A Redis error may be a table.
   local ok, outcome = true, {{EXTEND_DONE}}
   if key then ok, outcome = pcall(extend, key, ARGV[2 * i - 1], tonumber(ARGV[2 * i])) end
-
-  -- The error of a Redis command may be a table.
   if not ok and type(outcome) == 'table' then outcome = outcome.err end
   reply[#reply + 1] = outcome
 end

@@ -1,6 +1,8 @@
--- The fast path of `extend.lua`, with the same keys, arguments and reply. It overwrites the expiry
--- of a live exclusive lease that has no minimum hold, in a record without extras (no waiters or
--- tombstones). Keys that it has handled become false in `KEYS`, and the rest fall through.
+-- The fast path of `extend.lua`. It overwrites the expiry of a live exclusive lease that has no
+-- minimum hold, in a record without extras (no waiters or tombstones). It replies if that covers
+-- all leases. Otherwise `extend.lua` runs next, and skips the keys that are now false in `KEYS`.
+--
+-- Lease i has the record `KEYS[i]`, the id `ARGV[2i - 1]` and the new TTL `ARGV[2i]`.
 --
 -- See `record.lua` for the format: `{{expiry}}` expands to the first and last index of that column,
 -- and `{{first id}}` to one index. Times have a fixed width, and are compared as strings.
@@ -30,6 +32,7 @@ do
       and sub(stored, {{first id}}, {{first hold + 3}}) == ARGV[2 * i - 1] .. ' 0 {{NO_EXTRAS}} '
     local old_expiry = is_simple_lease and sub(stored, {{expiry}})
 
+    -- The lease must be live, and must not get shorter.
     if is_simple_lease and old_expiry > now and old_expiry <= new_expiry then
       local is_extended
 
@@ -40,6 +43,7 @@ do
         is_extended = try_call('SET', key, new_record).ok
       end
 
+      -- Otherwise, or if that has failed, overwrite only the expiry, and renew the record's TTL.
       -- The offset of `SETRANGE` starts at 0, and its result is the record's length.
       if not is_extended then
         is_extended = try_call('SETRANGE', key, '{{first expiry - 1}}', new_expiry) == #stored

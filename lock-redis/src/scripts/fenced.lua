@@ -6,7 +6,7 @@
 -- Keys:
 --   1  a hash with these fields:
 --        token, owner        the fence of all leases
---        alone, alone_owner  the fence of exclusive leases only
+--        alone, alone_owner  the fence of exclusive leases only, whose holders are alone
 --        value               the user's data
 -- Arguments:
 --   1  the fencing token

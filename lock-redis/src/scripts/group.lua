@@ -1,19 +1,23 @@
--- Runs a batch of independent releases and exclusive single-key acquires, in an open epoch.
+-- Runs a batch of independent releases and exclusive single-key acquires. The client sends it only
+-- in an open epoch, when the server is not recovering from a data loss.
 --
 -- This is the hot path, so it avoids function calls and parsing. It handles uncontended keys by
--- comparing the fixed columns of their records (see `record.lua`), in three steps:
+-- comparing the fixed columns of their records. `record.lua` explains the columns:
+--
+--   lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> <extras> <holder>
+--
+-- A record has extras if it has waiters, shared leases or tombstones. There are three steps:
 --
 --   1. Delete the released records that have not changed since their grant.
---   2. In the bulk variant of this script, create all missing records with one command.
+--   2. Create all missing records with one command. Only the bulk variant of this script does so.
 --   3. Run the remaining operations one by one. Contended keys go to the general code, `decide`.
 --
--- Keys:
---   i  the record of operation i; releases come first
+-- Keys: the record of each operation; releases come first
 -- Arguments:
 --   1  `lh1 - <epoch id><channel of the calling process>`
 --   then one for each release, either of:
---      `<id> 0 `
---      the whole record as granted on a new key, if the id need not be remembered
+--      its id, as `<id> 0 `: the record stays for a while, to reject a delayed copy of the acquire
+--      the whole record as it was granted: no such copy can arrive, so the record may be deleted
 --   then two for each acquire:
 --      its terms: `<TTL>` to try once, or `<TTL> <ticket TTL> <channel>` to wait
 --      its claim: `<id> <minimum hold> - <holder>`, which is also the end of its record
@@ -41,11 +45,12 @@ local release_count = 2 * key_count + 1 - #ARGV
 local prefetched = {{bulk}} and try_call('MGET', unpack(KEYS))
 if prefetched and prefetched.err then prefetched = nil end
 
--- Step 1. An unchanged record has no waiters, so it can simply be deleted. Such releases are marked
--- in `ARGV` first, so that if all operations are of this kind, `KEYS` needs no copy.
+-- Step 1. An unchanged record has no waiters, so it can simply be deleted. First mark such releases
+-- by setting their argument to false. `KEYS` stays intact, so `DEL` can take it if all are marked.
 local deleted_count = 0
 for i = 1, release_count do
   local release_arg = ARGV[i + 1]
+  -- Only a whole record is this long.
   if #release_arg > {{RELEASE_BY_ID_LEN}} then
     local stored = prefetched and prefetched[i] or try_call('GET', KEYS[i])
     if stored == release_arg then deleted_count, ARGV[i + 1] = deleted_count + 1, false end
@@ -67,13 +72,13 @@ elseif deleted_count > 0 then
   redis.call('DEL', unpack(del_args, 1, arg_count))
 end
 
--- Defines `now`.
 {{clock}}
 -- `lh1 - <epoch id>`: how a record of this epoch begins, if it has no extras.
 local record_head = string.sub(ARGV[1], 1, {{last epoch}})
 
--- The token floor is at least the last token of every deleted record. `raise_floor.lua` raises it
--- to `now` when it is first needed, and sets this to what it found:
+-- A fencing token is normally `now`. To keep tokens increasing if the clock steps back, the token
+-- floor is a Redis key that is at least the last token of every deleted record. The first
+-- `raise_floor` placeholder that is reached raises it to `now`, and sets this to what it found:
 --
 --   'below'      it was below `now`, which is thus a valid token for a key without a record
 --   'not below'  it was not, and keeps its value
@@ -98,7 +103,7 @@ end
 if prefetched and key_count > release_count + 1 then
   -- The copy only preallocates the table.
   local mset_args, arg_count = { unpack(ARGV) }, 0
-  -- Only the first operation on a key takes part, or the key would be granted twice.
+  -- Maps a missing key to its first operation. Only that takes part, or it would be granted twice.
   local first_operation = {}
   -- Consecutive acquires mostly have the same terms, and so the same columns before their claim.
   local terms, columns
@@ -127,6 +132,7 @@ if prefetched and key_count > release_count + 1 then
 
     -- `MGET` reports a key of another type as missing. In that case `MSETNX` sets nothing.
     if floor_state == 'below' and try_call('MSETNX', unpack(mset_args, 1, arg_count)) == 1 then
+      -- Reply if every operation is finished. Otherwise mark these acquires as finished.
       if deleted_count + arg_count / 2 == key_count then return now end
       for j = 1, arg_count, 2 do KEYS[first_operation[mset_args[j]]] = false end
     end
@@ -158,10 +164,12 @@ for i = 1, key_count do
       local may_delete = #release_arg > {{RELEASE_BY_ID_LEN}}
       if may_delete then release_arg = sub(release_arg, {{first id}}, {{first hold + 1}}) end
 
-      -- Nobody waits, the id holds a live lease, and a floor of `now` will be above its token.
+      -- The record has no extras, so nobody waits,
       local is_uncontended = stored and string.byte(stored, {{first flag}}) == {{NO_EXTRAS_BYTE}}
+        -- this id holds a live lease without a minimum hold,
         and find(stored, release_arg, {{first id}}, true) == {{first id}}
         and sub(stored, {{expiry}}) > now
+        -- and a floor of `now` will be above its token.
         and sub(stored, {{token}}) < now
       if is_uncontended and not floor_state then
         {{raise_floor}}
@@ -169,6 +177,7 @@ for i = 1, key_count do
 
       local is_released
       if is_uncontended and floor_state ~= 'refused' then
+        -- Without a floor, only the record remembers the token.
         is_released = may_delete and floor_state ~= 'none' and try_call('DEL', key) == 1
 
         -- Otherwise zero the expiry and the grant time. The record then stays for a short while, to

@@ -1,13 +1,14 @@
--- Hands a lock key over to the waiters in its queue (see `queue.lua`), with `serve_waiters`.
+-- Notifies the waiters in the queue of a lock key (see `queue.lua`). `serve_waiters` grants the key
+-- to them, and `wake_first_waiter` only tells one that the key will be free sooner.
 --
 -- Each process subscribes to a channel of its own, on which it gets these messages:
 --
 --   grant <id> <token> <now> <ttl> <epoch id> <record>  the waiter now holds the lease
 --   look <id>                                           the waiter should retry its acquire
 --
--- A subscription can outlive its host, so only the process that runs the script is known to be
--- alive. A waiter of another process gets an offer: a short lease and a `look`. Its retry then
--- extends that lease to the full TTL.
+-- A subscription can outlive a crashed process, so only the process that runs the script is known
+-- to be alive. A waiter of another process therefore gets an offer: a short lease and a `look`. Its
+-- retry extends that lease to the full TTL. If it is dead, the key is soon free again.
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua   now
@@ -15,14 +16,15 @@
 --   lease.lua   is_compatible, next_token, grant
 --   queue.lua   waiter_at, has_live_ticket, dequeue, pack_waiters, drop_queue
 
--- Whether a process listens on this channel. The count that `PUBLISH` returns can't tell: it
--- includes pattern subscribers, and in a Cluster it leaves out the subscribers on other nodes.
+-- Returns false if no process subscribes to this channel. The count that `PUBLISH` returns is less
+-- exact: it includes pattern subscribers, and in a Cluster it leaves out those on other nodes.
 local function has_subscriber(channel)
-  -- Without the permission to ask, rely on that count after all, except in a Cluster. Some servers
-  -- lack `acl_check_cmd`, hence the `pcall`.
+  -- If the ACL forbids `NUMSUB`, assume a subscriber, and let the count of `PUBLISH` decide. In a
+  -- Cluster, assume none. Some servers lack `acl_check_cmd`, hence the `pcall`.
   local _, is_allowed = pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)
   if is_allowed == false then return not {{cluster}} end
 
+  -- The reply is {channel, count}.
   return redis.pcall('PUBSUB', 'NUMSUB', channel)[2] ~= 0
 end
 
@@ -78,6 +80,7 @@ local function serve_waiters(record, epoch_id, caller_channel, caller_id)
     elseif is_live and not is_compatible(record, waiter) then
       break
     elseif is_live and waiter.id == caller_id then
+      -- This is the caller's own waiter. `grant` takes it as a request, which needs an epoch id.
       waiter.epoch_id = epoch_id
       caller_token, caller_ttl = next_token({ record }, epoch_id), waiter.ttl
       last_granted_position = position
@@ -89,16 +92,19 @@ local function serve_waiters(record, epoch_id, caller_channel, caller_id)
       if newest then notify(newest.channel, 'look ' .. newest.id) end
       break
     elseif is_live then
+      -- Any other waiter is granted the key only if the message about that reaches its process.
       local may_be_reachable = not unreachable_channels[waiter.channel]
       local token, is_delivered
 
       if may_be_reachable and grants >= {{MAX_GRANTS}} then
+        -- This script has granted enough. The first waiter that can be reached continues the work.
         if notify(waiter.channel, 'look ' .. waiter.id) then break end
       elseif may_be_reachable and has_subscriber(waiter.channel) then
         token = next_token({ record }, epoch_id)
 
-        -- An offer is pointless if the lease would not block the key for longer than that.
+        -- The waiter gets an offer if it belongs to another process,
         waiter.is_offer = waiter.channel ~= caller_channel
+          -- and its TTL exceeds that of an offer, or its minimum hold would prolong the lease.
           and (waiter.ttl > {{offer_ttl}} or tonumber(waiter.hold) > waiter.ttl)
         local message = waiter.is_offer and 'look ' .. waiter.id
           or string.format('grant %s %d %s %d %s %s',
@@ -120,11 +126,11 @@ local function serve_waiters(record, epoch_id, caller_channel, caller_id)
     position = position + 1
   end
 
-  -- Move the skipped waiters up to the others. Otherwise they would hold the head in place, with
-  -- ever more holes behind them.
+  -- The granted waiters have left holes behind the skipped ones. Close that gap, or an unreachable
+  -- waiter at the head would make every later walk longer.
   if last_granted_position then pack_waiters(record, skipped_waiters, last_granted_position) end
 
-  -- The record counts waiters that don't exist, so their hash has expired.
+  -- If the record counts waiters but no position is left, their Redis hash has expired.
   if record.waiter_count > 0 and record.head > record.tail then drop_queue(record) end
   return caller_token, caller_ttl
 end

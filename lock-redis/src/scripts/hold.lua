@@ -1,12 +1,14 @@
 -- Minimum holds: how long after its grant a lease blocks its key, even if it ends sooner.
 --
 -- No script runs when a lease expires, so the stored `expiry` is always when the key becomes free.
--- The lease's `hold`, a string, says what that time means:
+-- The lease's `hold`, a string, says what that time means. Its numbers count from `granted`:
 --
---   <µs>   `expiry` is the lease's own. The number is its minimum hold, counted from `granted`.
---   0<µs>  `expiry` is the end of the minimum hold, which outlasts the lease. The number is when
---          the lease itself expires, counted from `granted`.
---   r      `expiry` is the end of the minimum hold, and the lease was released (HOLD_RELEASED).
+--   `hold`   case                       `expiry` is          the number is
+--   '5000'   the lease lasts longer     the lease's own      the minimum hold, or 0 for none
+--   '05000'  the hold lasts longer      the end of the hold  the lease's own duration
+--   'r'      released (HOLD_RELEASED)   the end of the hold
+--
+-- Lua converts both forms to a number in arithmetic, where the leading zero makes no difference.
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua  now
@@ -32,8 +34,8 @@ local function is_held(lease)
   return lease and lease.hold ~= '{{HOLD_RELEASED}}' and own_expiry(lease) > tonumber(now)
 end
 
--- Returns the `expiry` and `hold` with which a lease lasts at least until `time`. It must not have
--- been released.
+-- Returns the `expiry` and `hold` to store, so that a lease lasts at least until `time`. The lease
+-- must not have been released.
 local function lasting_until(lease, time)
   local expiry, held_until = math.max(own_expiry(lease), time), hold_end(lease)
   if held_until > expiry then

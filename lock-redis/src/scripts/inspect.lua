@@ -1,7 +1,6 @@
 -- Lists the leases and waiters of a key. It writes nothing, so it only skips the expired ones.
 --
--- Keys:
---   1  the record of the lock key (see `record.lua`)
+-- Key: the record of the lock key (see `record.lua`)
 -- Reply: {now, leases, waiters}, where 0 permits mean exclusive:
 --   a lease   {permits, limit, token, expiry, granted, hold, holder}
 --   a waiter  {permits, limit, since, holder}

@@ -16,25 +16,31 @@
 local function may_be_open()
   local epoch_state = redis.pcall('GET', EPOCH_KEY)
   if not epoch_state then return false end
+  -- A failed read yields an error table.
   if type(epoch_state) ~= 'string' then return true end
 
+  -- Heartbeats keep rewriting a closed state, so one that is a second old may have been abandoned.
   local closed_until, written_at = string.match(epoch_state, '^%x+ %d+ (%d+) ?(%d*)$')
   local age = now_us - (tonumber(written_at or '') or now_us)
   return epoch_state == 'open' or closed_until == '0' or age >= {{renewal_pause}}
 end
 
--- The reclaim's last arguments are the epoch's start, 1 if it is known to be open, and its id.
+-- The script's last three arguments are the epoch's start, '1' if the client knows that the epoch
+-- is open, and the epoch id.
 local epoch_start = tonumber(ARGV[#ARGV - 2])
 local is_open = ARGV[#ARGV - 1] == '1' or may_be_open()
 
--- By this time the caller may have counted as absent. Another process may then be about to reclaim
--- a lease on its behalf, without knowing that it was released.
+-- Whether the caller comes so late that it may have counted as absent. The reclaim scripts then
+-- leave a tombstone for each release, or another process might restore that lease on its behalf.
 local was_absent = now_us >= epoch_start + {{renewal_pause}} + {{contact_loss_limit}}
 
--- `last_token` is an upper bound for the key's tokens. Tokens are times, so one from `epoch_start`
--- on means a grant in this epoch. But this server's epoch says nothing about what happened before
--- a slot migrated here, so in that case any greater token counts.
+-- `token` is that of the reclaimed lease, and `last_token` an upper bound for the key's tokens.
+-- `usage` says when the holder has last relied on the lease.
 local function is_late(last_token, token, usage)
+  -- Tokens are times, so one from `epoch_start` on means a grant in this epoch.
   if is_open and last_token >= epoch_start then return true end
+
+  -- If the key's Cluster slot has migrated here, this server's epoch says nothing about the time
+  -- before. Any greater token may then be another holder's.
   return usage == '{{USED_BEFORE_MIGRATION}}' and last_token > token
 end

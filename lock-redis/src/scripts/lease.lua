@@ -1,4 +1,5 @@
--- Grants, finds, renews and ends the leases of a lock key, whether they are exclusive or shared.
+-- Grants, finds, renews and ends the leases of a lock key, whether they are exclusive or shared. It
+-- also picks their fencing tokens, and lists their holders for a reply.
 --
 -- An exclusive lease is stored in the key's record (see `record.lua`), and shared ones in the Redis
 -- keys that `shared.lua` describes. The functions take two kinds of tables:
@@ -29,6 +30,8 @@ end
 local function is_compatible(record, request)
   if has_exclusive_lease(record) then return false end
   if record.held_permits == 0 then return true end
+
+  -- The key has shared leases. The request must be shared too, and not name another limit.
   if not request.permits then return false end
   if request.limit > 0 and record.shared_limit > 0 and request.limit ~= record.shared_limit then
     return false
@@ -45,9 +48,12 @@ local function next_token(records, epoch_id)
     token = math.max(token, record.last_token + 1)
 
     -- A deleted record of this key may have had a greater token, which only the token floor
-    -- remembers. That is possible if this record has no token yet. If the client tracks epochs, it
-    -- always is, since restoring a lease after a data loss can put an old token into a record.
-    if record.last_token == 0 or epoch_id ~= NO_EPOCH then
+    -- remembers. So the floor counts for a new record.
+    if record.last_token == 0
+      -- If the client restores leases after a data loss, any record may have got an old token.
+      or epoch_id ~= NO_EPOCH
+    then
+      -- `ensure_floor` in `epoch.lua` may have cached the floor as a string, or as false.
       cached_floor = tonumber(cached_floor or '') or read_floor()
       token = math.max(token, cached_floor + 1)
     end
@@ -67,6 +73,7 @@ local function grant(record, request, token)
   end
   record.last_token, record.epoch_id, record.dirty = token, request.epoch_id, true
 
+  -- An exclusive lease replaces the previous one in the record. An expiry of 0 marks a release.
   if not request.permits then
     local previous_was_released =
       record.id ~= NO_ID and (record.expiry == 0 or record.hold == '{{HOLD_RELEASED}}')
@@ -77,8 +84,8 @@ local function grant(record, request, token)
     return
   end
 
-  -- Erase an expired exclusive lease, which would be live again if the clock stepped back. Its id
-  -- may be granted again, unless it was released.
+  -- The lease is shared. Erase an expired exclusive one, which would be live again if the clock
+  -- stepped back. Its id is remembered only if it was released.
   if record.expiry > 0 then
     if record.hold == '{{HOLD_RELEASED}}' then remember_released(record, record.id) end
     record.id, record.expiry, record.hold, record.holder = NO_ID, 0, '0', ''
@@ -117,9 +124,9 @@ end
 
 -- Sets the `expiry` and `hold` of a lease that `find_lease` has returned.
 local function update_lease(record, id, lease, expiry, hold)
-  -- A lease that was restored late after a data loss (see `late.lua`) may have a token below the
-  -- floor, which the fast paths don't read. Its tombstone keeps them from using this record, so it
-  -- must last as long as the lease.
+  -- A lease that was restored late after a data loss has the marker `late <id>` (see `late.lua`),
+  -- which must last as long as the lease. The marker also keeps the fast paths away from this
+  -- record: they don't read the token floor, and this lease's token may be below it.
   local is_prolonged = expiry > lease.expiry
   if record.tombstones_until > now_us and is_prolonged and has_tombstone(record, 'late ' .. id) then
     add_tombstones(record, { 'late ' .. id }, expiry)
@@ -152,9 +159,9 @@ local function renew_lease(record, id, lease, ttl)
   return expiry - now_us
 end
 
--- Whether the holder has released this lease, of which only the minimum hold is left. A release
--- after the lease's own expiry leaves a tombstone instead of HOLD_RELEASED.
-local function is_given_up(record, id, lease)
+-- Whether the holder has released this lease, so that only its minimum hold blocks the key. That is
+-- normally marked by HOLD_RELEASED. If the lease had already expired, the release left a tombstone.
+local function is_released_in_hold(record, id, lease)
   return lease.hold == '{{HOLD_RELEASED}}' or (not is_held(lease) and has_tombstone(record, id))
 end
 

@@ -53,8 +53,8 @@ impl Op {
     /// How many operations there are. `GroupInBulk` must stay the last.
     pub(crate) const COUNT: usize = Self::GroupInBulk as usize + 1;
 
-    /// Whether the script's keys stand for lock keys. In a Cluster, the call must then also declare
-    /// the other Redis keys that belong to the same lock key, such as its queue.
+    /// Whether the script's keys are the records of lock keys. In a Cluster, the call must then
+    /// also declare the other Redis keys of the same lock key, such as its queue.
     pub(crate) const fn takes_records(self) -> bool {
         !matches!(self, Self::Probe | Self::Fenced | Self::Heartbeat | Self::ReadPieces)
     }

@@ -20,7 +20,8 @@ pub(super) const SERVER: &str = include_str!("server.lua");
 pub(super) const EPOCH: &str = include_str!("epoch.lua");
 pub(super) const LATE: &str = include_str!("late.lua");
 
-// The last part of each script. A fast path comes before the shared parts, which it does not need.
+// The parts that belong to one script. They follow the shared parts. Only a `_FAST` part (a fast
+// path) precedes those, since it needs none of them.
 
 pub(super) const ACQUIRE: &str = include_str!("acquire.lua");
 pub(super) const EXTEND_FAST: &str = include_str!("extend_fast.lua");
@@ -47,10 +48,11 @@ pub(super) const HEARTBEAT: &str = concat!(
     include_str!("heartbeat/lag.lua"),
     include_str!("heartbeat/manifests.lua"),
     include_str!("heartbeat/fleet.lua"),
-    include_str!("heartbeat/listeners.lua"),
+    include_str!("heartbeat/publish.lua"),
     include_str!("heartbeat/registry.lua"),
     include_str!("heartbeat/copies.lua"),
     include_str!("heartbeat/epoch.lua"),
+    include_str!("heartbeat/old_primary.lua"),
     include_str!("heartbeat/absent.lua"),
     include_str!("heartbeat/assignment.lua"),
     include_str!("heartbeat/survey.lua"),
@@ -83,8 +85,8 @@ pub(super) enum GroupAccess {
 pub(super) fn group(clock: &str, access: GroupAccess) -> String {
     let is_bulk = matches!(access, GroupAccess::InBulk);
 
-    // The Lua function for a single operation that the batch can't handle itself. It tries the fast
-    // path, which returns if it applies, and then the general script.
+    // The Lua function `decide`, for one operation that the batch can't handle itself. It runs the
+    // fast path, which returns if it applies, then the shared parts, and then the general script.
     let decide = [
         "function(KEYS, ARGV, stored, is_release)\nif is_release then\n",
         include_str!("release_fast.lua"),

@@ -1,12 +1,13 @@
--- Updates the caller's copies of other processes' manifests and of the revoked lease ids, so that
--- it can restore them if the server loses its data.
+-- Reads other processes' manifests and the revoked lease ids, and writes nothing. The caller keeps
+-- copies of both, so that it can restore them if the server loses its data.
 --
 -- A manifest lists the leases of one process. It consists of a head and of numbered pieces, which
--- never change, so only new ones are read. `heartbeat/manifests.lua` has the stored format.
+-- never change, so only new ones are read.
 --
 -- Keys:
---   1  the hash of manifests
---   2  the sorted set with the expiries of pieces and revocations
+--   1  a hash with the fields `<process>` for a head, `<process id> <number>` for a piece, and
+--      `revoked` for the time of the last revocation
+--   2  a sorted set of expiries, in which each revocation is a member `revoked <lease id>`
 -- Arguments:
 --   1  the time of the last revocation that the caller knows
 --   then two for each process:

@@ -35,7 +35,8 @@ local function waiter_at(record, position)
 end
 
 -- So that not every waiter has to poll, a process can renew one ticket for all its waiters on a
--- key. That ticket is stored among the tombstones, under the process's channel.
+-- key. That ticket is stored under the process's channel, in the record's set of expiring members.
+-- The set mostly holds tombstones (ended ids), hence `has_tombstone`.
 local function has_live_ticket(record, waiter)
   if waiter.ticket_expiry > now_us then return true end
 
@@ -77,8 +78,9 @@ local function renew_ticket(record, waiter, ticket_ttl)
   redis.call('PEXPIRE', record.key .. ':w', ttl_ms)
 end
 
--- Moves those of `waiters` that are ahead of `free_position` back, so that they fill consecutive
--- positions up to and including it. They keep their order, and the first becomes the head.
+-- Closes the holes up to `free_position`, which must be vacant. Those of `waiters` that are ahead
+-- of it move towards the tail, until the last of them is at that position. They keep their order,
+-- and the first becomes the head.
 local function pack_waiters(record, waiters, free_position)
   for i = #waiters, 1, -1 do
     local waiter = waiters[i]
@@ -133,8 +135,9 @@ local function drop_queue(record)
   record.waiter_count, record.dirty = 0, true
 end
 
--- Removes expired waiters up to the first live one that has a semaphore limit. If there is none,
--- the queue's limit is cleared, so that a dead waiter can't cause a limit mismatch.
+-- The record remembers the semaphore limit that its waiters ask for, and a request with another
+-- limit is rejected. This clears that limit if no live waiter has one any more. It stops at the
+-- first that does, and removes the expired waiters on the way.
 local function refresh_waiter_limit(record)
   local has_live_waiter = false
   for position = record.head, math.min(record.tail, record.head + {{MAX_QUEUE_STEPS}}) do

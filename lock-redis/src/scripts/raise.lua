@@ -4,8 +4,7 @@
 --
 -- The record is not parsed: `{{token}}` expands to the first and last index of that column.
 --
--- Keys:
---   1  the record of the lock key (see `record.lua`)
+-- Key: the record of the lock key (see `record.lua`)
 -- Arguments:
 --   1  the lease id
 --   2  the token, in 16 digits

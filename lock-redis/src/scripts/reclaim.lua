@@ -11,7 +11,7 @@
 --             STATE_ON_HOLD    it was released, but its minimum hold still blocks the key
 --             STATE_RELEASING  its release has no response yet
 --             STATE_RELEASED   its release has a response
---           and the usage is USED_EARLIER if the holder's work ended before this epoch
+--           and the usage says when the holder last relied on it: USED_EARLIER if before this epoch
 --   3i      its mode: `x` for exclusive, or `s<permits>.<limit>`
 --   then three more, which `late.lua` and `restore.lua` read:
 --           when the epoch started
@@ -27,17 +27,18 @@
 --   clock.lua       now
 --   record.lua      now_us, load_record, save_record, has_exclusive_lease
 --   tombstones.lua  was_released, add_tombstones
---   shared.lua      remove_expired
+--   shared.lua      remove_expired_shared
 --   lease.lua       find_lease, end_lease
 --   queue.lua       find_waiter, dequeue
 --   late.lua        epoch_start, was_absent
 --   restore.lua     epoch_id, has_new_lease, earlier_outcome, remove_shared_if, restore_lease
 
--- Whether the key has live leases, and all are from earlier epochs. The token, which is a time, has
--- to show that too, since any acquire updates the record's epoch id.
+-- Whether the key has live leases, and all are from earlier epochs.
 local function has_only_old_leases(record)
+  -- An acquire may update the epoch id without a grant, so check the token too, which is a time.
   local predates_epoch = record.epoch_id ~= epoch_id or record.last_token < epoch_start
   local has_lease = has_exclusive_lease(record) or record.held_permits > 0
+  -- An epoch's id can change, so another id alone does not rule out a lease from this epoch.
   return predates_epoch and has_lease and not has_new_lease(record)
 end
 
@@ -46,15 +47,15 @@ end
 local function restore_release(record, request, token)
   local ends_older_leases = not request.permits and has_only_old_leases(record)
 
-  -- Newer shared leases may be stored alongside the old ones, and must stay.
+  -- End the older shared leases one by one, since newer ones may be stored alongside them.
   if not request.permits and record.held_permits > 0 then
     remove_shared_if(record, function(lease) return lease.token < math.min(token, epoch_start) end)
   end
 
-  -- Nobody is waiting for a response, and there is nothing to end. The tombstone stops a process
-  -- that takes the caller for absent from restoring the lease on its behalf.
+  -- There is nothing to do if the release has had its response, and no lease is left to end.
   local has_response = request.state == '{{STATE_RELEASED}}'
   if has_response and not ends_older_leases and not find_lease(record, request.id) then
+    -- A process that takes the caller for absent might otherwise restore the lease on its behalf.
     if was_absent then add_tombstones(record, { request.id }) end
     return {{RECLAIM_DONE}}
   end
@@ -97,7 +98,7 @@ end
 local function reclaim(i)
   local request, token = parse_request(i)
   local record = load_record(KEYS[i])
-  remove_expired(record)
+  remove_expired_shared(record)
 
   -- If the server has lost the grant, the id may still be queued, and would be granted again.
   local stale_waiter = find_waiter(record, request.id)
@@ -114,11 +115,10 @@ local function reclaim(i)
   return outcome
 end
 
--- An error on one key must not keep the other leases from being reclaimed.
+-- An error on one key must not stop the other reclaims. A Redis error may be a table.
 local reply = { now }
 for i = 1, #KEYS do
   local ok, outcome = pcall(reclaim, i)
-  -- The error of a Redis command may be a table.
   if not ok and type(outcome) == 'table' then outcome = outcome.err end
   reply[#reply + 1] = outcome
 end

@@ -13,7 +13,7 @@
 --   released  the first half of the three ids that were released before `id`, newest last
 --   id        the id of the exclusive lease, which stays after its release
 --   hold      its minimum hold (see `hold.lua`)
---   extras    `-`, or any of the following, each of which says that other Redis keys are in use:
+--   extras    `-`, or the totals of tombstones, waiters and shared leases, which have other keys:
 --               t<latest expiry>                                    `<record>:t` (`tombstones.lua`)
 --               q<head>.<tail>.<waiters>.<limit>.<limited waiters>  `<record>:w` (`queue.lua`)
 --               s<permits>.<limit>.<limited leases>.<latest expiry> `:s` and `:x` (`shared.lua`)
@@ -22,14 +22,16 @@
 -- The columns before `hold` have fixed widths. `{{token}}` expands to the first and last index of
 -- that column, and `{{first hold}}` to one index (see `columns.rs`).
 --
+-- Tokens come from the clock. To keep them increasing when it steps back, the token floor is a
+-- Redis key that is at least the last token of every deleted record. `save_record` raises it.
+--
 -- `{{pinned}}` is true if the server may evict keys that have a TTL. Keys in use then get none.
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua     now
 --   lifetime.lua  keep_in_use
---   builder.rs    FLOOR_KEY
+--   builder.rs    floor_key
 
--- `now` as a number.
 local now_us = tonumber(now)
 
 local NO_ID = '{{NO_ID}}'
@@ -38,7 +40,7 @@ local NO_RELEASED_IDS = NO_ID .. string.sub(NO_ID, 1, {{SHORT_ID_LEN}})
 
 -- Each record is parsed only once per script. The index is its Redis key.
 local loaded_records = {}
--- The token floor (see `read_floor`), once `lease.lua` or `epoch.lua` has read it.
+-- The token floor, which `next_token` (`lease.lua`) and `ensure_floor` (`epoch.lua`) cache here.
 local cached_floor = nil
 
 -- A value that we did not write belongs to another application, and must be left alone.
@@ -149,13 +151,12 @@ local function record_ttl_ms(record)
   return string.format('%d', ttl_ms), true
 end
 
--- The token floor is at least the last token of every record that has been deleted. Tokens come
--- from the clock, and the floor keeps them increasing when the clock steps back.
+-- Reads the token floor from the server, bypassing the cache. A missing floor counts as 0.
 local function read_floor()
-  return tonumber(checked_read(FLOOR_KEY, 'GET', FLOOR_KEY) or '') or 0
+  return tonumber(checked_read(floor_key, 'GET', floor_key) or '') or 0
 end
 
--- Writes the record, and renews the TTLs of its queue and its shared leases.
+-- Writes the record, renews the TTLs of its queue and shared leases, and may raise the token floor.
 local function save_record(record)
   local extras = ''
   local ttl_ms, has_short_ttl = record_ttl_ms(record)
@@ -184,11 +185,11 @@ local function save_record(record)
   if {{pinned}} or (has_short_ttl and record.last_token > read_floor()) then
     local floor = string.format('%016d', math.max(record.last_token, read_floor()))
     -- The placeholders append `XX` and `PX <ms>`, where the settings call for them.
-    redis.call('SET', FLOOR_KEY, floor{{xx_option}}{{ttl_option}})
+    redis.call('SET', floor_key, floor{{xx_option}}{{ttl_option}})
   end
 
-  -- If a record has a grant time, the format allows a client to write the next lease into it in
-  -- place. That lease would inherit the short TTL, so a free record must have no grant time.
+  -- A free record must have no grant time. In the stored format, a grant time allows other clients
+  -- to overwrite the lease in place, and their lease would then inherit this record's short TTL.
   if record.expiry <= now_us then record.granted = 0 end
 
   local text = string.format('{{MAGIC}} %s %s %016d %016d %016d %s%s %s %s %s',

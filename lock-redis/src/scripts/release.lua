@@ -1,7 +1,6 @@
 -- Releases a lease or removes a waiter, and grants the key to the next waiters.
 --
--- Keys:
---   1..n  the records of the lease's lock keys (see `record.lua`)
+-- Keys: the records of the lease's lock keys (see `record.lua`)
 -- Arguments:
 --   1  `<id> <kind> `, where the kind is one of:
 --        KIND_PLAIN      an ordinary release
@@ -21,21 +20,22 @@
 --   record.lua      now_us, load_record, save_record
 --   tombstones.lua  was_released, has_tombstone, add_tombstones
 --   hold.lua        hold_end, is_held
---   shared.lua      remove_expired
+--   shared.lua      remove_expired_shared
 --   lease.lua       find_lease, update_lease, end_lease
 --   queue.lua       find_waiter, dequeue
 --   handoff.lua     notify, wake_first_waiter
---   epoch.lua       hand_off
+--   epoch.lua       serve_if_open
 
 local id, kind = string.match(ARGV[1], '^(%x+) (%w+) $')
 local epoch_id = string.sub(ARGV[2], 1, {{EPOCH_ID_LEN}})
 local quarantine = string.sub(ARGV[2], {{EPOCH_ID_LEN}} + 2)
 local is_abandoned = kind == '{{KIND_ABANDON}}'
--- One outcome covers all keys. It stays RELEASE_LOST unless a key shows otherwise.
+-- One outcome covers all keys. It starts as RELEASE_LOST, and each key may correct it.
 local outcome = {{RELEASE_LOST}}
 
--- Load all records first, so that a foreign value fails the script before it releases anything.
-for _, key in ipairs(KEYS) do remove_expired(load_record(key)) end
+-- Load all records first, so that another application's value fails the script before it releases
+-- anything. They are cached, so the second loop does not read them again.
+for _, key in ipairs(KEYS) do remove_expired_shared(load_record(key)) end
 
 for _, key in ipairs(KEYS) do
   local record = load_record(key)
@@ -45,24 +45,27 @@ for _, key in ipairs(KEYS) do
   local waiter = not lease and find_waiter(record, id)
   if waiter then
     dequeue(record, waiter)
-    -- Only the first waiter of a process polls, so any other must be told of its removal.
+    -- The waiter may not be polling, so `look` tells it to retry and learn of its removal. An
+    -- abandoned waiter has left by itself.
     if not is_abandoned then notify(waiter.channel, 'look ' .. id) end
     may_unblock_waiters = true
   end
 
   if not lease or lease.hold == '{{HOLD_RELEASED}}' then
-    -- There is nothing to release. This may be a retry after a lost reply, so find out why.
+    -- There is nothing to release, so find out why. This may be a retry after a lost reply, which
+    -- finds the minimum hold of its released lease, or its id among the released ones.
     if outcome ~= {{RELEASE_DONE}} and (lease or was_released(record, id)) then
       outcome = {{RELEASE_ALREADY_DONE}}
     end
-    -- An expired exclusive lease leaves its id in the record, and a revoked lease a tombstone.
+    -- A lost lease leaves a trace: its id in the record if it expired, or a tombstone if revoked.
     if outcome == {{RELEASE_LOST}} then
       local is_known = record.id == id or has_tombstone(record, 'revoked ' .. id)
       if not is_known then outcome = {{RELEASE_UNKNOWN_ID}} end
     end
+    -- A lease that was reclaimed late counts as lost, even if an earlier call has released it.
     if has_tombstone(record, 'late ' .. id) then outcome = {{RELEASE_LOST}} end
 
-    -- The acquire may still be in flight on an old connection.
+    -- The acquire may still be in flight on an old connection, and a tombstone will reject it.
     add_tombstones(record, { id })
   elseif not is_held(lease) then
     -- The lease has expired during its minimum hold. It is not marked as released, so that a retry
@@ -91,7 +94,7 @@ for _, key in ipairs(KEYS) do
     end
   end
 
-  if may_unblock_waiters then hand_off(record, epoch_id, quarantine, ARGV[3]) end
+  if may_unblock_waiters then serve_if_open(record, epoch_id, quarantine, ARGV[3]) end
   if record.dirty then save_record(record) end
 end
 

@@ -1,37 +1,41 @@
 -- The fast path for a handoff from an exclusive holder to an exclusive waiter at the head of the
 -- queue, if neither has a minimum hold. It replies with `now`. Other cases fall through to
--- `release.lua`, which has the same keys and arguments.
+-- `release.lua`, which has the same key (the record) and arguments.
 --
--- This is part of `decide` in `group.lua`, which passes the record's text as `stored`. See
--- `record.lua` for its format: `{{expiry}}` expands to the first and last index of that column,
--- and `{{first hold}}` to one index. Times have a fixed width, and are compared as strings.
+-- This is part of `decide` in `group.lua`, which passes the record's text as `stored`:
+--
+--   lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> <extras> <holder>
+--
+-- `record.lua` explains these columns. `{{expiry}}` expands to the first and last index of one, and
+-- `{{first hold}}` to one index. Times have a fixed width, and are compared as strings.
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua  now
 
 local call, sub, match = redis.call, string.sub, string.match
 
--- This runs once. Each `break` falls through to `release.lua`, before anything is written.
+-- The loop runs once. Each `break` falls through to `release.lua`, before anything is written.
 repeat
   if not stored then break end
   local key, caller_channel = KEYS[1], ARGV[3]
   -- `<id> 0 `, which is also how a record spells a lease without a minimum hold.
   local id_without_hold = ARGV[1]
-  -- The epoch id and a space. A quarantine would follow that space, and then match no record.
+  -- The epoch id and a space, as in a record.
   local epoch_column = ARGV[2]
 
   local is_live_holder = sub(stored, {{first id}}, {{first hold + 1}}) == id_without_hold
     and sub(stored, {{expiry}}) > now
   if not is_live_holder then break end
 
-  -- The extras must be optional tombstones, followed by a queue without a semaphore limit.
+  -- The extras must be `[t<expiry of the tombstones>]q<head>.<tail>.<waiters>.0.0`: a queue without
+  -- a semaphore limit, and no shared leases. The record must also be from the caller's epoch.
   local tombstones, head, tail, waiter_count =
     match(stored, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0 ', {{first hold + 2}})
   if not head or sub(stored, 1, {{first epoch - 1}}) ~= '{{MAGIC}} {{HAS_EXTRAS}} ' then break end
   if sub(stored, {{first epoch}}, {{last epoch + 1}}) ~= epoch_column then break end
 
-  -- A lease that was reclaimed after a data loss may have a token below the token floor, which is
-  -- not read here. Such a token differs from its grant time, or has the tombstone `late <id>`.
+  -- A lease that was restored after a data loss may have a token below the token floor, which is
+  -- not read here. Its token then differs from its grant time, or it has the marker `late <id>`.
   local last_token = sub(stored, {{token}})
   if last_token ~= sub(stored, {{granted}}) then break end
   if tombstones ~= '' and call('ZSCORE', key .. ':t', 'late ' .. sub(stored, {{id}})) then break end
@@ -56,7 +60,8 @@ repeat
     or (call('ZSCORE', key .. ':t', channel) or 0) - now > 0
   if not has_live_ticket then break end
 
-  -- Its process must be subscribed. `has_subscriber` in `handoff.lua` explains this check.
+  -- Its process must be subscribed. If the ACL forbids counting subscribers, the result of
+  -- `PUBLISH` decides below, except in a Cluster, where that leaves out other nodes.
   local _, may_count_subscribers = pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)
   if may_count_subscribers == false then
     if {{cluster}} then break end

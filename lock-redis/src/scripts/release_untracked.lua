@@ -2,11 +2,12 @@
 -- a data loss, the holder or its peers would reclaim (restore) the lease, since they don't know of
 -- this release. So the lease also counts as revoked.
 --
--- Keys:
---   1  the record of the lock key (see `record.lua`)
+-- Key: the record of the lock key (see `record.lua`)
 -- Arguments:
---   1..3  as in `release.lua`
---   4     the channel for revocations
+--   1  `<id> <kind of release> `
+--   2  `<epoch id> <quarantine>`; the latter is usually empty, but not after a data loss
+--   3  the channel of the calling process; `release.lua` reads these three
+--   4  the channel for revocations
 -- Replies:
 --   {outcome, now} as in `release.lua`
 --   {outcome, now, how much longer the lease would have lasted} if this call or an earlier attempt
@@ -16,7 +17,7 @@
 --   record.lua      now_us, load_record, save_record
 --   tombstones.lua  has_tombstone, add_tombstones
 --   hold.lua        is_held
---   shared.lua      remove_expired
+--   shared.lua      remove_expired_shared
 --   lease.lua       find_lease
 --   ban.lua         BAN_MARGIN, ban_reclaims
 
@@ -27,18 +28,20 @@ end
 
 local id = string.sub(ARGV[1], 1, {{ID_LEN}})
 local record = load_record(KEYS[1])
-remove_expired(record)
+remove_expired_shared(record)
 
 local lease = find_lease(record, id)
 local has_holder = is_held(lease)
--- This stores the tombstone `revoked <id>`, and tells the holder. The empty suffix keeps the
--- record's name out of that message, so only a process that tracks the lease reacts.
-if has_holder then ban_reclaims(record, { id }, lease.expiry, ARGV[4], '') end
+if has_holder then
+  -- This stores the tombstone `revoked <id>`, and tells the holder. The message does not name the
+  -- record, so only a process that tracks the lease reacts.
+  local channel, message_suffix = ARGV[4], ''
+  ban_reclaims(record, { id }, lease.expiry, channel, message_suffix)
+end
 local reply = release()
 
--- The second argument is `<epoch id> <quarantine>`. The latter is usually empty, but not while the
--- server is recovering from a data loss.
 local has_quarantine = #ARGV[2] > {{EPOCH_ID_LEN}} + 1
+-- Either this call or an earlier attempt has ended the lease.
 local is_released = has_holder or reply[1] == {{RELEASE_ALREADY_DONE}}
 if is_released and has_tombstone(record, 'revoked ' .. id) then
   -- The tombstone lasts `BAN_MARGIN` longer than the lease would have, so even a retry can compute

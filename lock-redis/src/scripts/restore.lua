@@ -7,9 +7,9 @@
 -- `request` is the lease as `grant` in `lease.lua` takes it, with `permits` only if it is shared.
 -- Its `hold` is HOLD_RELEASED if only its minimum hold is left. These fields matter too:
 --
---   can_be_late  whether its holder has relied on it in this epoch. If the key may have had another
---                holder meanwhile, the lease is late, and gets the tombstone `late <id>`.
---   usage        a USED_ constant, for `is_late`
+--   can_be_late  whether its holder has relied on it since the data loss. If the key may have had
+--                another holder meanwhile, the lease is late, and gets the marker `late <id>`.
+--   usage        when its holder has last relied on it, which only `is_late` reads
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   record.lua      now_us, read_floor, has_exclusive_lease
@@ -19,7 +19,7 @@
 --   late.lua        epoch_start, is_late
 --   narrow.lua      narrow_lease
 
--- The current epoch: the time since the server's last restart, promotion or flush.
+-- The script's last argument identifies the epoch, which began with the data loss.
 local epoch_id = ARGV[#ARGV]
 
 -- Whether a lease that this epoch has granted is live. A reclaim must not displace it even with a
@@ -28,11 +28,11 @@ local function has_new_lease(record)
   -- A random epoch id that is stored on the server is also in its snapshots, so it proves nothing.
   if {{stored_epoch_id}} then return false end
 
-  -- The second half of the id changes within an epoch when the first replica connects.
+  -- Only the id's first half, which names the server process, stays the same throughout an epoch.
   local is_from_this_server = string.sub(record.epoch_id, 1, {{EPOCH_HALF_LEN}})
     == string.sub(epoch_id, 1, {{EPOCH_HALF_LEN}})
   local has_lease = has_exclusive_lease(record) or record.held_permits > 0
-  -- Tokens are times.
+  -- Tokens are times, so one from `epoch_start` on was granted in this epoch.
   return is_from_this_server and record.last_token >= epoch_start and has_lease
 end
 
@@ -41,12 +41,13 @@ local function limits_differ(record, request)
   return request.limit > 0 and record.shared_limit > 0 and request.limit ~= record.shared_limit
 end
 
--- Whether a shared lease can be restored alongside the stored ones. Some of those may have been
--- released, so it may even exceed the limit, unless this epoch has given its permits away.
+-- Whether the request is shared, and can be restored alongside the stored shared leases.
 local function can_coexist(record, request, token)
   if not request.permits or has_exclusive_lease(record) then return false end
   if is_compatible(record, request) then return true end
 
+  -- The request exceeds the limit, but some stored leases may have been released in lost writes. So
+  -- it is still restored, unless its limit differs, or this epoch has granted permits since.
   local has_later_grant = record.epoch_id == epoch_id and record.last_token > token
   return not limits_differ(record, request) and not has_later_grant and not has_new_lease(record)
 end
@@ -92,14 +93,15 @@ local function update_stored_lease(record, request, token, lease)
     renew_lease(record, request.id, lease, request.ttl)
   end
 
-  -- In a quorum, the token may be a greater one from another server.
+  -- A lock on several servers (a quorum) may have got a greater token from another one.
   if not lease.permits then record.last_token = math.max(record.last_token, token) end
   if is_narrower(request, lease) then
     narrow_lease(record, request.id, find_lease(record, request.id), request.permits)
   end
   record.dirty = true
 
-  -- Another process may have reclaimed it late. That did no harm if the work had already ended.
+  -- Another process may have reclaimed it late. That did no harm if the holder's work had ended
+  -- before the data loss, so the marker is removed.
   if not request.can_be_late and record.tombstones_until > now_us then
     redis.call('ZREM', record.key .. ':t', 'late ' .. request.id)
   end
@@ -108,8 +110,8 @@ end
 
 -- Stores a lease that the server lacks, unless it has ended or was superseded.
 local function store_missing_lease(record, request, token)
-  -- What is left of a released lease is restored although its id counts as released, since the
-  -- release may have reached a flushed server before this call.
+  -- The minimum hold of a released lease is restored even if its id counts as released here. The
+  -- release may have reached a flushed server before this call, and found nothing to hold.
   local is_only_hold = request.hold == '{{HOLD_RELEASED}}'
   local has_ended = (not is_only_hold and is_retired(record, request.id))
     or has_tombstone(record, 'revoked ' .. request.id)
@@ -120,8 +122,8 @@ local function store_missing_lease(record, request, token)
   local is_superseded = not coexists and (record.last_token > token or has_new_lease(record))
   if is_superseded then return {{RECLAIM_LOST}} end
 
-  -- Any grant in this epoch shows in the record's token or in the token floor. A late lease is
-  -- still stored, since its holder is still working.
+  -- A grant in this epoch shows in the record's token, or if that record is gone, in the token
+  -- floor. A late lease is still stored, since its holder is still working.
   local late = request.can_be_late
     and is_late(math.max(record.last_token, read_floor()), token, request.usage)
 
@@ -135,8 +137,8 @@ local function store_missing_lease(record, request, token)
   -- This is not a new grant, so the record keeps its epoch id and its greatest token.
   local last_token = math.max(record.last_token, token)
   request.epoch_id = record.epoch_id
-  -- `release_fast.lua` skips the floor if a token equals its grant time. This token may be below
-  -- the floor, so the two must differ.
+  -- `release_fast.lua` takes a token that equals its grant time for a fresh one, and then does not
+  -- read the floor. This token is old, so the two must differ.
   if request.granted == token then request.granted = token - 1 end
   grant(record, request, token)
   record.last_token = last_token

@@ -2,12 +2,11 @@
 -- The lease is replaced by a new one with a greater token. The key is never free in between, and
 -- the waiters keep their positions.
 --
--- Keys:
---   1  the record of the lock key (see `record.lua`)
--- Arguments (as in `acquire.lua`, except for 4):
+-- Key: the record of the lock key (see `record.lua`)
+-- Arguments (in the layout of `acquire.lua`, so 5 is unused):
 --   1  the new lease's claim: `<id> <minimum hold> - <holder>`
 --   2  its TTL
---   3  `lh1 - <epoch id>`
+--   3  the start of a record: `lh1 - <epoch id>`
 --   4  the id of the lease to replace
 --   5  ignored
 --   6  the quarantine: a time while the server grants nothing after a data loss (see `epoch.lua`)
@@ -23,8 +22,8 @@
 --   record.lua      now_us, load_record, save_record
 --   tombstones.lua  has_tombstone, is_retired, add_tombstones
 --   hold.lua        is_held
---   shared.lua      remove_expired
---   lease.lua       next_token, grant, find_lease, renew_lease, is_given_up
+--   shared.lua      remove_expired_shared
+--   lease.lua       next_token, grant, find_lease, renew_lease, is_released_in_hold
 --   handoff.lua     wake_first_waiter
 --   epoch.lua       grant_blocker, ensure_floor, enter_epoch
 
@@ -33,18 +32,19 @@ local old_id = ARGV[4]
 request.id, request.hold, request.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
 
 local record = load_record(KEYS[1])
-remove_expired(record)
+remove_expired_shared(record)
 
 local function save_and_reply(reply)
   if record.dirty then save_record(record) end
   return reply
 end
 
--- The new id must be unused, unless this is a retry and finds its own exclusive lease.
+-- The new id must be unused, unless this is a retry and finds its own lease. That lease is
+-- exclusive (it has no `permits`), and has not been released.
 local new_lease = find_lease(record, request.id)
 local is_id_reused
 if new_lease then
-  is_id_reused = new_lease.permits or is_given_up(record, request.id, new_lease)
+  is_id_reused = new_lease.permits or is_released_in_hold(record, request.id, new_lease)
 else
   is_id_reused = is_retired(record, request.id)
 end
@@ -54,7 +54,8 @@ if is_id_reused then return save_and_reply({ {{ACQUIRE_ID_REUSED}} }) end
 -- missing token floor reveals a flush, which the client has yet to learn of.
 local epoch_id = string.sub(ARGV[3], {{first epoch}})
 local blocker, quarantine_end = grant_blocker({ record }, epoch_id, ARGV[6])
-if blocker == 'wrong epoch' or (not blocker and not ensure_floor(epoch_id)) then
+local was_flushed = not blocker and not ensure_floor(epoch_id)
+if blocker == 'wrong epoch' or was_flushed then
   return save_and_reply({ {{ACQUIRE_WRONG_EPOCH}} })
 end
 if blocker == 'quarantine' then
@@ -70,6 +71,7 @@ end
 -- After a data loss, another process may have restored the old lease too late (see `late.lua`).
 -- The key may then have had another holder, so that lease can't be resumed.
 local old_lease = not has_tombstone(record, 'late ' .. old_id) and find_lease(record, old_id)
+-- Only a live exclusive lease can be resumed. A shared one has `permits`.
 if not is_held(old_lease) or old_lease.permits then
   return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_LEASE}}, '' })
 end

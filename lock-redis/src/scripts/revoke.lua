@@ -1,31 +1,32 @@
--- Revokes the live leases of a key, including minimum holds, and grants it to the next waiters.
+-- Revokes the live leases of a key, including minimum holds, and grants it to the next waiters. The
+-- holders are notified, and tombstones keep them from restoring their leases after a data loss.
 --
--- Keys:
---   1  the record of the lock key (see `record.lua`)
+-- Key: the record of the lock key (see `record.lua`)
 -- Arguments:
 --   1  the epoch id
 --   2  the quarantine; these two say whether the server may grant (see `epoch.lua`)
 --   3  the channel on which holders learn of revocations
 --   4  the token of the one lease to revoke, or empty for all
--- Reply:
---   {how much longer the leases would have lasted, their ids...}
+-- Reply: {how much longer the leases would have lasted, their ids...}
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   record.lua      now_us, NO_ID, load_record, save_record, has_exclusive_lease
 --   tombstones.lua  remember_released
---   shared.lua      read_shared, remove_shared, remove_expired, update_shared_until
+--   shared.lua      read_shared, remove_shared, remove_expired_shared, update_shared_until
 --   lease.lua       find_lease
---   epoch.lua       hand_off
+--   epoch.lua       serve_if_open
 --   ban.lua         ban_reclaims
 
 local epoch_id, quarantine, channel = ARGV[1], ARGV[2], ARGV[3]
 local only_token = tonumber(ARGV[4])
 
 local record = load_record(KEYS[1])
-remove_expired(record)
+remove_expired_shared(record)
+-- Until when the revoked leases would have lasted. This assumes that all are revoked.
 local latest_expiry = math.max(record.expiry, record.shared_until, now_us)
 
--- Each of these three returns the ids that it has revoked.
+-- Each of these three returns the ids that it has revoked. Shared leases are stored in the hash
+-- `<record>:s`, and their ids also in the sorted set `<record>:x`.
 
 local function revoke_exclusive()
   local id = record.id
@@ -71,8 +72,9 @@ elseif record.held_permits > 0 then
 end
 
 if #ids > 0 then
-  ban_reclaims(record, ids, latest_expiry, channel, ' ' .. record.key)
-  hand_off(record, epoch_id, quarantine)
+  local message_suffix = ' ' .. record.key
+  ban_reclaims(record, ids, latest_expiry, channel, message_suffix)
+  serve_if_open(record, epoch_id, quarantine)
 end
 if record.dirty then save_record(record) end
 

@@ -3,7 +3,8 @@
 --
 -- An epoch id is the start of `run_id`, which changes on a restart, followed by the start of
 -- `master_replid`, which changes on a promotion. If `INFO` hides those, `{{stored_epoch_id}}` is
--- true, and the id is a random value that is stored at `<prefix>:mark`.
+-- true, and the id is a random value that is stored at `<prefix>:mark`. A flush keeps an id from
+-- `INFO`, so other checks detect it (see `epoch.lua`).
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua  now
@@ -44,8 +45,9 @@ local function is_same_epoch(earlier_id, current_id)
   return is_same_process and not was_promoted(redis.call('INFO', 'replication'))
 end
 
--- Whether a value with another epoch id came by slot migration, which loses nothing. It did if it
--- was written while this server was running, and not by the primary that this server replaced.
+-- Whether a value with another server's epoch id came by slot migration, which loses nothing. The
+-- alternatives are a restart and a failover. It was no restart if the value was written while this
+-- server was running, and no failover if its writer is not the primary that this server replaced.
 local function was_migrated(epoch_id, written_at)
   if not ({{cluster}} and written_at) then return false end
 

@@ -12,8 +12,8 @@ use crate::timing::{
     REGISTRATION_MARGIN, RENEWAL_PAUSE, SHORTEST_QUARANTINE, UNLISTED_LIMIT,
 };
 
-/// How much longer than `record_ttl` a record (the Redis string of a lock key) is kept while it is
-/// in use. The stored format allows a client to renew a record's TTL only once in this time.
+/// A record (the Redis string of a lock key) in use gets the Redis TTL `record_ttl` plus this. So a
+/// client that renews that TTL only once in this time still keeps the record for `record_ttl`.
 const EXTRA_RECORD_TTL: Duration = Duration::from_secs(1_000);
 
 /// The longest lease TTL that the fast paths grant. They give every record the same Redis TTL, at
@@ -75,10 +75,13 @@ pub(super) fn expand(placeholder: &str, settings: &Settings, dialect: Dialect) -
         "ttl_option" if dialect.pinned => String::new(),
         "ttl_option" => format!(", 'PX', '{}'", long_ttl.as_millis()),
 
-        // With a quarantine, a missing token floor reveals a flush, so an ordinary `SET` must not
-        // create it. Without one, it counts as below every token (`floor_state` in `group.lua`).
+        // The token floor is a Redis key with a lower bound for new fencing tokens. With a
+        // quarantine, a missing floor reveals a flush, so an ordinary `SET` must not create it.
         "xx_option" if settings.has_quarantine => ", 'XX'".to_owned(),
         "xx_option" => String::new(),
+
+        // The `floor_state` of `group.lua` if the floor is missing. Without a quarantine, a missing
+        // floor counts as below every token.
         "missing_floor_state" if settings.has_quarantine => "'none'".to_owned(),
         "missing_floor_state" => "'below'".to_owned(),
 

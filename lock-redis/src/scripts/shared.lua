@@ -1,7 +1,6 @@
 -- Stores the shared leases of a lock key: read locks and semaphore permits.
 --
--- The key's record (see `record.lua`) has only their totals, which these functions keep up to date.
--- Two more Redis keys have the details:
+-- The key's record has only their totals, which these functions update. The details are in:
 --
 --   <record>:s  a hash from lease id to `<permits> <limit> <token> <granted> <hold> <holder>`
 --   <record>:x  a sorted set of lease ids, scored by expiry
@@ -61,7 +60,7 @@ end
 
 -- Removes the expired shared leases. No script runs when a lease expires, so each operation calls
 -- this before it relies on the totals.
-local function remove_expired(record)
+local function remove_expired_shared(record)
   if record.held_permits == 0 then return end
 
   -- All have expired. Resetting everything also repairs totals that no longer match the sets.

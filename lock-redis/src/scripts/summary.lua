@@ -1,21 +1,24 @@
--- Summarizes keys from the totals in their records, without listing holders or waiters.
+-- Summarizes lock keys from the totals in their records, without listing holders or waiters. It
+-- also writes: to get correct totals, it removes expired shared leases and some expired waiters.
 --
--- Keys:
---   1..n  the records (see `record.lua`). In a Cluster, they are passed as arguments instead,
---         followed by the token floor of each one's slot.
+-- Keys: the n records (see `record.lua`)
+-- Arguments: none, except in a Cluster, where a call can't declare keys of several slots. There:
+--   1..n     the records, which a prelude (see `builder.rs`) has copied to `KEYS` by now
+--   n+1..2n  for each record, the key of its slot's token floor (a lower bound for new tokens)
 -- Reply: {now, summaries...}, with one of these for each key:
 --   SUMMARY_NONE if the key is unused
---   {the exclusive lease as in `inspect.lua` or SUMMARY_NONE, permits in use, limit or 0, waiters}
+--   {exclusive lease or SUMMARY_NONE, permits in use, semaphore limit or 0, number of waiters},
+--     where the lease is {permits, limit, token, expiry, granted, minimum hold, holder}
 --   an error message
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua     now
 --   record.lua    load_record, save_record, has_exclusive_lease
---   shared.lua    remove_expired
+--   shared.lua    remove_expired_shared
 --   lease.lua     find_lease
 --   queue.lua     refresh_waiter_limit
 --   describe.lua  describe
---   builder.rs    FLOOR_KEY
+--   builder.rs    floor_key
 
 local function waiters_have_limit(record)
   return record.waiter_count > 0 and record.limited_waiters > 0
@@ -29,9 +32,9 @@ local function semaphore_limit(record)
 end
 
 local function summarize(key)
-  -- The totals include expired leases and waiters until those are removed.
   local record = load_record(key)
-  remove_expired(record)
+  remove_expired_shared(record)
+  -- If only waiters have a limit, it must not be reported once they have all expired.
   if record.limited_leases == 0 and waiters_have_limit(record) then refresh_waiter_limit(record) end
   if record.dirty then save_record(record) end
 
@@ -46,10 +49,11 @@ end
 
 local reply = { now }
 for i, key in ipairs(KEYS) do
-  -- `save_record` may raise the floor, and in a Cluster each slot has its own.
-  FLOOR_KEY = ARGV[#KEYS + i] or FLOOR_KEY
+  -- `save_record` may raise the token floor, and finds it through the variable `floor_key`.
+  local floor_of_slot = ARGV[#KEYS + i]
+  if floor_of_slot then floor_key = floor_of_slot end
 
-  -- An error on one key must not fail the others. That of a Redis command may be a table.
+  -- An error on one key must not fail the others. A Redis error may be a table `{err = text}`.
   local ok, summary = pcall(summarize, key)
   if not ok and type(summary) == 'table' then summary = summary.err end
   reply[#reply + 1] = summary

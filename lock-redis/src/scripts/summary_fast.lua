@@ -1,6 +1,8 @@
--- The fast path of `summary.lua`, with the same keys and reply. It slices the fixed columns of each
--- record (see `record.lua`) instead of parsing it: `{{expiry}}` expands to the first and last index
--- of that column. If any record is not simple enough, the whole call falls through.
+-- The fast path of `summary.lua`, which reports for each record in `KEYS` whether its lock is held.
+-- If any record is not simple enough, this returns nothing, and `summary.lua` runs next.
+--
+-- It slices the fixed columns of a record (see `record.lua`) instead of parsing it: `{{expiry}}`
+-- expands to the first and last index of that column, and `{{first hold}}` to one index.
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua  now
@@ -24,10 +26,12 @@ local function summarize_simple(key)
   local expiry = sub(stored, {{expiry}})
   if expiry <= now then return {{SUMMARY_NONE}} end
 
-  -- An exclusive lease has 0 permits and limit 0. No permits are in use, and nobody waits.
   local hold, holder = string.match(stored, '^(%w+) %- (.*)$', {{first hold}})
-  local lease = { 0, 0, sub(stored, {{token}}), expiry, sub(stored, {{granted}}), hold, holder }
-  return { lease, 0, 0, 0 }
+  local token, granted = sub(stored, {{token}}), sub(stored, {{granted}})
+  -- The lease is exclusive, and nobody waits.
+  local permits, limit, waiter_count = 0, 0, 0
+  local lease = { permits, limit, token, expiry, granted, hold, holder }
+  return { lease, permits, limit, waiter_count }
 end
 
 local fast_reply = { now }

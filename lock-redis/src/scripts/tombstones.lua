@@ -1,12 +1,13 @@
 -- Remembers the lease ids that have ended, so that a delayed request can't bring a lease back.
 --
--- The record's `released` column has the last few released ids, which costs no extra command.
--- Everything else is a tombstone: a member of the sorted set `<record>:t`, scored by its expiry.
+-- The record's `released` column has the last few released ids, which costs no extra command. Other
+-- ids get a tombstone: a member of the sorted set `<record>:t`, scored by its expiry. That set also
+-- holds two other kinds of expiring markers, which the same functions read and write:
 --
---   <id>          the id was given up, so a delayed duplicate of its acquire must be rejected
+--   <id>          the id has ended, so a delayed duplicate of its acquire must be rejected
 --   revoked <id>  the lease was revoked, and must not be reclaimed (restored after a data loss)
---   late <id>     the lease was reclaimed after its key may have had another holder (`late.lua`)
---   <channel>     not an ended id: it keeps all waiters of one process queued (see `queue.lua`)
+--   late <id>     a marker: the lease was reclaimed after its key may have had another holder
+--   <channel>     a marker: the waiters of the process with this channel are still alive
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua   now
@@ -24,9 +25,9 @@ local function was_released(record, id)
   local short_id = string.sub(id, 1, {{SHORT_ID_LEN}})
   if string.find(record.released_ids, short_id, 1, true) then return true end
 
-  -- The latest exclusive lease stays in the record. Its release has set the expiry to 0, or has
-  -- left a minimum hold, which must be over.
+  -- The latest exclusive lease is not in that column yet. It is still in the record,
   return record.id == id
+    -- where a release has either zeroed its expiry, or left a minimum hold that is over by now.
     and (record.expiry == 0 or (record.hold == '{{HOLD_RELEASED}}' and record.expiry <= now_us))
 end
 
@@ -36,8 +37,8 @@ local function has_tombstone(record, member)
   return expiry and tonumber(expiry) > now_us
 end
 
--- Whether the id was released or given up. It must not be granted again, since its client would
--- never release that lease.
+-- Whether the id was released or has a tombstone. It must not be granted again, since its client
+-- would never release that lease.
 local function is_retired(record, id)
   return was_released(record, id) or has_tombstone(record, id)
 end

@@ -1,5 +1,6 @@
 -- Tries the commands that the other scripts use, without storing anything. A hosted service that
--- forbids one then fails when the client connects, and not halfway through a later script.
+-- forbids one then fails when the client connects, and not halfway through a later script. It also
+-- checks that scripts run on the server that the client has identified, which a proxy may prevent.
 --
 -- Keys:
 --   1     a Redis key that does not exist
@@ -10,7 +11,8 @@
 -- Reply, a flat array with any of these pairs:
 --   a rejected command, the error message
 --   'PROXY', a reason   scripts run on another server than the one that the client has identified
---   'BULK', a command   it may be forbidden, but only the bulk variant of `group.lua` needs it
+--   'BULK', a command   that command may be forbidden, so the client must do without the bulk
+--                       variant of `group.lua`, which is only an optimization
 --
 -- Rust fills in each `{{placeholder}}` (see `mod.rs`).
 
@@ -29,7 +31,8 @@ local function try_command(command, ...)
   reject(command, reply.err)
 end
 
--- Checks that scripts can identify the server. A failure replaces any earlier rejection.
+-- Checks that scripts see the expected server. A mismatch is reported first, instead of any
+-- rejection so far.
 local function check_run_id(epoch_id)
   local info = try_command('INFO', 'server')
   if not info then return end

@@ -23,20 +23,20 @@ local manifests_key = KEYS[4]
 local head_expiries_key = KEYS[5]
 local item_expiries_key = KEYS[6]
 
--- `now` as a number.
 local now_us = tonumber(now)
 
--- Parses what the caller knows of this epoch. The text is one of these, which give the `kind`:
+-- Parses what the caller knows of this epoch. The text begins with one of these:
 --
---   <start>       'same': an earlier heartbeat has returned this `start`
---   new           it knows nothing yet
---   back          it returns to this server from a later epoch
---   kept <start>  the epoch was open before the registry moved to another Cluster slot
+--   text          kind    meaning
+--   <start>       'same'  an earlier heartbeat has returned this start time
+--   new           'new'   the caller knows nothing yet
+--   back          'back'  the caller returns to this server from a later epoch elsewhere
+--   kept <start>  'kept'  the epoch was open before the registry moved to another Cluster slot
 --
--- After such a move, these may follow:
+-- After the registry has moved, these may follow:
 --
---   as <earlier_id>  it knew the epoch under this id, so it may be a different epoch
---   after <flushes>  the server's flush count at its last heartbeat
+--   as <earlier_id>  the caller knew the epoch under this id, so it may be a different epoch
+--   after <flushes>  the server's flush count at the caller's last heartbeat
 local function parse_known_epoch(text)
   local start = string.match(text, '^%d+')
   return {
@@ -62,13 +62,14 @@ local caller = {
   epoch_id = ARGV[1],
   known_epoch = parse_known_epoch(ARGV[2]),
   name = ARGV[3],
-  -- The expiry of its entry, if this call may shorten that entry.
+  -- The expiry of its entry as it last saw it, or empty. Only that entry may be shortened.
   registered_until = ARGV[4],
-  -- How long it may hold leases, if the epoch is open and the server has no replicas.
+  -- The TTL of its entry, if the epoch is open and the server has no replicas. 0 asks for no entry.
   standalone_entry_ttl = ARGV[5],
-  -- The same in all other cases, where an old primary may keep serving it.
+  -- The TTL in all other cases, where an old primary may keep serving it.
   full_entry_ttl = ARGV[6],
-  -- The minimum duration of a quarantine.
+  -- Whether it wants no entry in either case, as when it shuts down.
+  is_deregistering = ARGV[6] == '0',
   min_quarantine = ARGV[7],
   -- The latest time that it has seen on any server's clock.
   latest_time = ARGV[8],
@@ -77,9 +78,11 @@ local caller = {
   --   all       yes
   --   a number  yes, but a summary will do if there are more entries than that
   read_limit = ARGV[9],
-  -- The head of its manifest (see `manifests.lua`) from `<number>` on, or empty if it has none.
+  -- The head of its manifest (see `manifests.lua`), without the first three words, which the script
+  -- adds. Empty if it uses no manifests.
   manifest_tail = ARGV[10],
-  -- The `<setup>` for that head, such as `sentinels`, for a server without and with replicas.
+  -- The third word: how it finds the primary, such as `sentinels`. The first of these two is for a
+  -- server without replicas.
   setup = ARGV[11],
   setup_with_replicas = ARGV[12],
   -- A line `<manifest number> <process>` for each absent process whose leases it has reclaimed.
@@ -105,7 +108,7 @@ local caller = {
   has_failed_over = ARGV[22] == '1',
   -- Empty, or `<how long ago its copy of the registry was read> <the lag then>` (see `lag.lua`).
   copy_age = ARGV[23],
-  -- The start of the names of the channels for registry entries (see `listeners.lua`).
+  -- The start of the names of the channels for registry entries (see `publish.lua`).
   channel_prefix = ARGV[24],
   -- The TTL of its entry so far. A longer one is published on those channels.
   previous_ttl = tonumber(ARGV[25]),
@@ -131,8 +134,11 @@ local server = {}
 -- The epoch's state, as strings in the format of `epoch_key`. `epoch.lua` sets both.
 local epoch_start, closed_until
 
+-- The value of `closed_until` in an open epoch.
+local OPEN = '0'
+
 local function is_open()
-  return closed_until == '0'
+  return closed_until == OPEN
 end
 
 -- For the reply: pairs of an absent process and the manifest head that the caller should reclaim.

@@ -1,5 +1,5 @@
--- Has the caller reclaim (restore) the leases of absent processes, from their manifests, while the
--- epoch that follows a data loss is closed.
+-- Asks the caller to reclaim (restore) the leases of absent processes after a data loss, and
+-- records when it has done so. It finds those leases in each process's manifest.
 --
 -- To spare a server that has just started, only one process at a time has that assignment. A reply
 -- names the manifests in `to_reclaim`, and a later heartbeat reports them in `reclaimed_for`.
@@ -15,8 +15,8 @@
 --   copies.lua     register_absent
 --   absent.lua     unlisted_expiry, wait_limit, is_reclaimed
 
--- Returns whether the caller has the assignment, whether it may have it, and when the work last
--- made progress.
+-- Returns whether the caller has the assignment already, whether it has it or may take it, and when
+-- the work last made progress (0 if it never has).
 local function read_assignment()
   local text = redis.call('HGET', manifests_key, 'turn') or ''
   local expiry, last_progress, process =
@@ -30,7 +30,8 @@ end
 
 local function assign_to_caller(assignment)
   -- Only progress renews an assignment, so that another process takes over from a stuck one.
-  if assignment.is_callers and assignment.last_progress ~= now_us then return end
+  local has_just_progressed = assignment.last_progress == now_us
+  if assignment.is_callers and not has_just_progressed then return end
 
   redis.call('HSET', manifests_key, 'turn', string.format('%s %d %d %s',
     epoch_start, now_us + caller.assignment_ttl, assignment.last_progress, caller.name))
@@ -40,6 +41,7 @@ end
 -- from `examine_absent`.
 local function offer_reclaim(process, absent, own_manifest)
   local manifest = absent.manifest
+  -- A process can only restore the kind of leases that it uses itself: records or plain keys.
   local has_usable_kind = manifest.is_empty or manifest.kind == own_manifest.kind
   if now_us >= absent.reclaim_from and bytes_left > 0 and has_usable_kind then
     to_reclaim[#to_reclaim + 1], to_reclaim[#to_reclaim + 2] = process, manifest.text
@@ -59,8 +61,8 @@ local function shorten_wait(process, manifest, expiry)
   redis.call('ZADD', awaited_key, string.format('%d', awaited_until), process)
 end
 
--- Registers the processes that the caller has reclaimed for, unless a newer manifest has arrived
--- meanwhile.
+-- Handles the caller's report of the processes that it has reclaimed for. Each is registered, and
+-- its wait is shortened. A report is ignored if a newer manifest has arrived meanwhile.
 local function record_reclaimed()
   for number, process in string.gmatch(caller.reclaimed_for, '(%d+) ([^\n]+)') do
     local expiry = redis.call('ZSCORE', awaited_key, process)
@@ -68,7 +70,8 @@ local function record_reclaimed()
     local is_same_manifest = manifest and manifest.number == tonumber(number)
 
     if is_open() then
-      -- The caller has all pieces, and other processes need them for the next epoch.
+      -- Nobody is awaited any more. But the server may lack pieces (parts) of this manifest, which
+      -- the next epoch would need. The caller has them all, so ask for them.
       sync_pieces(process, manifest)
     elseif expiry and is_same_manifest and not is_reclaimed(process) then
       shorten_wait(process, manifest, expiry)

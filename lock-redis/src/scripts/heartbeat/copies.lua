@@ -2,7 +2,9 @@
 --
 -- While the new epoch is closed, each process in the copy becomes awaited, unless it has returned
 -- already. Once the epoch is open, that is too late, and the caller is told to reclaim (restore)
--- the leases in that process's manifest at once. Manifests are numbered, and the newer one wins.
+-- the leases in that process's manifest at once. A manifest lists a process's leases. Manifests are
+-- numbered, and the newer one wins. The caller also reports the processes that it has seen leave,
+-- which are then no longer awaited.
 --
 -- This uses two fields of `manifests_key`, which only count in the epoch that they name:
 --
@@ -16,14 +18,15 @@
 --   manifests.lua  parse_manifest, process_id, forget_survey, stored_manifest, store_manifest,
 --                  sync_pieces
 
--- Returns whether to merge the caller's copy of the registry, and records that in a closed epoch.
--- After a restart all processes bring similar copies, and one older than a merged one adds nothing.
+-- Returns whether to merge the caller's copy of the registry.
 local function accept_copy()
+  -- In an open epoch, only a caller that has just joined it can know of further processes.
   if is_open() then return caller.known_epoch.kind == 'new' end
 
   local copy_epoch, copy_time = string.match(caller.copy_origin, '^(%S+) (%d+)$')
   if not copy_epoch then return true end
 
+  -- After a restart, all processes bring similar copies. Remember the newest, and skip older ones.
   local merged = redis.call('HGET', manifests_key, 'merged') or ''
   local merged_time = string.match(merged, '^' .. epoch_start .. ' ' .. copy_epoch .. ' (%d+)$')
   if merged_time and tonumber(merged_time) >= tonumber(copy_time) then return false end
@@ -70,12 +73,13 @@ local function read_statuses()
   return statuses
 end
 
--- Adds the entry of a process that has not returned, unless the server has a newer one. If its
--- `status` is 'registered', others have thus registered it when they reclaimed for it.
+-- Merges the entry of a process that has not returned. `status` is nil if the server does not know
+-- the process. It is 'registered' only if another process has already reclaimed its leases.
 local function merge_entry(entry, status, own_manifest)
   local process, manifest = entry.process, entry.manifest
   local score = string.format('%d', entry.expiry)
 
+  -- Keep the stored manifest of a known process, unless the caller's is newer.
   local is_known = status == 'registered' or (status == 'awaited' and not is_open())
   local stored = manifest and is_known and stored_manifest(process)
   if stored and stored.number >= manifest.number then
@@ -90,14 +94,15 @@ local function merge_entry(entry, status, own_manifest)
     if status == 'registered' then redis.call('ZREM', registry_key, process) end
     redis.call('ZADD', awaited_key, 'GT', score, process)
   elseif own_manifest and manifest and manifest.kind == own_manifest.kind then
-    -- The leases can still be restored on the keys that nobody has taken since.
+    -- The caller stores leases of the same kind (records or plain keys), so it can still restore
+    -- them on the keys that nobody has taken since.
     register_absent(process, score)
     to_reclaim[#to_reclaim + 1], to_reclaim[#to_reclaim + 2] = process, manifest.text
     sync_pieces(process, manifest)
   end
 end
 
--- Merges the caller's copy of the registry. Returns false if that copy was rejected as outdated.
+-- Merges the caller's copy of the registry, if it has sent one. Returns false if it was rejected.
 local function merge_copy(own_manifest)
   if not caller.has_copy then return true end
   if not accept_copy() then return false end
@@ -110,7 +115,8 @@ local function merge_copy(own_manifest)
     local entry = parse_entry(index)
     local status = statuses[entry.process]
 
-    -- A process that others have reclaimed for is registered too, but a manifest may update it.
+    -- A registered process has normally returned, and needs no copy. But one that others have
+    -- reclaimed for is registered too, and this copy may have a newer manifest of it.
     local is_registered_by_others = entry.manifest and absent_ids ~= ''
       and string.find(absent_ids, process_id(entry.process), 1, true)
     local has_returned = status == 'registered' and not is_registered_by_others
@@ -122,11 +128,11 @@ local function merge_copy(own_manifest)
 end
 
 -- Stops awaiting the processes that the caller has seen leave, unless they have registered again
--- with a newer manifest. Their last manifests are stored, to override older copies. If the caller's
--- copy was rejected, only processes that are awaited matter.
+-- with a newer manifest. Their last manifests are stored, to override older copies.
 local function merge_removals(is_newest_copy)
   for index = removals_index, #ARGV, 3 do
     local entry = parse_entry(index)
+    -- If the caller's copy was rejected as outdated, it may only end a wait.
     local is_relevant =
       entry.manifest and (is_newest_copy or redis.call('ZSCORE', awaited_key, entry.process))
 

@@ -1,5 +1,5 @@
--- Reads from `INFO` what the heartbeat needs to know about the server. `main.lua` keeps that in
--- these fields of `server`:
+-- Counts the server's flushes and replicas for the heartbeat, from `INFO`. The shared table
+-- `server` has these fields, of which `main.lua` sets the first and the last:
 --
 --   replication_info  the text of `INFO replication`, which the caller gets too
 --   replicas          how many replicas are connected
@@ -8,7 +8,6 @@
 -- Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
 --   arguments.lua  server
 
--- How often `FLUSHALL` and `FLUSHDB` have run on the server.
 local function count_flushes()
   local stats = tostring(redis.pcall('INFO', 'commandstats'))
   local flushes = 0
@@ -25,6 +24,7 @@ local function count_replicas()
 
   -- `INFO` also lists backups and similar tools, which have no port and report no offset. Their
   -- lines are removed, and those of the replicas are renumbered.
+  -- A line looks like `slave0:ip=10.0.0.2,port=6379,state=online,offset=42,lag=0`.
   local replica_count, tool_count = 0, 0
   local filtered = string.gsub(server.replication_info, '\nslave%d+(:[^\n]*)', function(line)
     if string.find(line, ',port=0,.*,offset=0,') then

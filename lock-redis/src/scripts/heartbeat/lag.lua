@@ -7,8 +7,8 @@
 --
 --   lag = time of the data loss - time of the newest known registry
 --
--- The lag shrinks when a newer copy arrives. Stored expiries don't include it. If yet another epoch
--- begins, it therefore dates this registry back by the lag.
+-- The lag shrinks when a newer copy arrives. It is never added to the stored expiries. So if yet
+-- another epoch begins, that one has to treat this registry as older by this epoch's lag.
 --
 -- One field of `manifests_key` has the inputs, and only counts in the epoch that it names:
 --
@@ -20,21 +20,23 @@
 -- The stored value of a time that is not known. It is earlier than any other.
 local UNKNOWN_TIME = 0
 
--- When the server started, if it is known that this lost the data.
+-- When the server restarted, or UNKNOWN_TIME unless that restart is what lost the data.
 local restart_time = UNKNOWN_TIME
 local newest_registry_time = UNKNOWN_TIME
--- The latest possible time of the data loss, and the lag. Both are 0 in an open epoch.
+
+-- The results of `compute_lag`: the latest possible time of the data loss, and the lag. In an open
+-- epoch it is not called, so both stay 0.
 local lost_at, lag = 0, 0
 
 -- When the server's process started, give or take a second. Nil if the server hides that.
 local function read_start_time()
+  -- The epoch id is stored only on servers whose `INFO` hides their identity.
   if {{stored_epoch_id}} then return nil end
 
   local uptime_seconds = string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
   return uptime_seconds and now_us - uptime_seconds * 1000000
 end
 
--- Sets `lost_at` and `lag`.
 local function compute_lag()
   lost_at = tonumber(epoch_start)
   if restart_time ~= UNKNOWN_TIME then lost_at = restart_time end
@@ -42,11 +44,11 @@ local function compute_lag()
   lag = 0
   if newest_registry_time ~= UNKNOWN_TIME then lag = math.max(lost_at - newest_registry_time, 0) end
 
-  -- The last process to die leaves an entry that no heartbeat removes. So that it does not delay a
-  -- restart hours later, a registry from long before the restart has no lag. `restart_time` is no
-  -- use here, since it is unknown for a restarted server that looks promoted.
+  -- The last process to die leaves an entry that no heartbeat removes. That must not delay a
+  -- restart hours later, so a registry from long before the restart gets no lag.
   if lag > {{max_restart_lag}} then
-    -- The start time is exact only to a second.
+    -- `restart_time` is unknown if a restarted server looks promoted, so read the start time again.
+    -- It is exact only to a second.
     local predates_restart = newest_registry_time < (read_start_time() or UNKNOWN_TIME) + 1000000
     if predates_restart then lag = 0 end
   end
@@ -63,8 +65,8 @@ end
 
 -- Updates the lag for a registry that was read at `current_at`, when its lag was `earlier_lag`.
 local function record_registry_time(current_at, earlier_lag)
-  -- A registry from an old primary, from a clock that was ahead, or from this epoch itself counts
-  -- as no newer than this epoch.
+  -- No registry counts as newer than the epoch's start. One may seem so if it comes from an old
+  -- primary, from a clock that was ahead, or from this epoch itself.
   local registry_time = math.min(current_at, tonumber(epoch_start)) - earlier_lag
   -- If the registry was current after the restart, the data was lost at an unknown later time.
   local new_restart_time = current_at < restart_time and restart_time or UNKNOWN_TIME
@@ -93,8 +95,8 @@ local function record_copy_age()
   if age then record_registry_time(now_us - age, tonumber(copy_lag)) end
 end
 
--- When an entry with this stored expiry ends. The lag prolongs none beyond `{{unlisted_limit}}`
--- after the loss, since by then all leases have expired that no manifest lists.
+-- When an entry with this stored expiry ends. The lag extends it to at most `{{unlisted_limit}}`
+-- after the loss. Any lease that lasts longer is listed in a manifest, and is restored from there.
 local function with_lag(expiry)
   return math.max(tonumber(expiry), math.min(expiry + lag, lost_at + {{unlisted_limit}}))
 end

@@ -1,5 +1,6 @@
--- Finds out which processes the closed epoch after a data loss is still waiting for. `main.lua`
--- calls `survey_awaited`. Its result is a survey:
+-- Finds out which processes the closed epoch after a data loss is still waiting for. It also asks
+-- the caller to help: to upload missing pieces of their manifests (their lists of leases), and to
+-- reclaim those leases. `main.lua` calls `survey_awaited`, whose result is a survey:
 --
 --   count         how many processes are awaited
 --   names         all of them, or a sample, with the latest expiry last
@@ -10,22 +11,24 @@
 --   incomplete    a line `<last stored piece> <process>` for each manifest that lacks pieces
 --
 -- If every process examined every absent one, the load would be quadratic. So a survey of many
--- processes is cached for a second, in a field of `manifests_key` that is deleted if more arrive:
+-- processes is cached for a second (`{{renewal_pause}}`), or until more become awaited, in this
+-- field of `manifests_key`:
 --
 --   extends  `<epoch start> <valid until> <count> <wait_end> <extend_from> <reclaim_from>`,
 --            with 0 for a missing time, and then the lines of `incomplete`
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
---   arguments.lua   awaited_key, manifests_key, now_us, caller, epoch_start, to_reclaim, to_upload
---   registry.lua    read_entries
---   absent.lua      is_in_renewal_pause, unknown_process_deadline, examine_absent
---   assignment.lua  read_assignment, assign_to_caller, offer_reclaim
+--   arguments.lua    awaited_key, manifests_key, now_us, caller, epoch_start, to_reclaim, to_upload
+--   registry.lua     read_entries
+--   old_primary.lua  is_in_renewal_pause, unknown_process_deadline
+--   absent.lua       examine_absent
+--   assignment.lua   read_assignment, assign_to_caller, offer_reclaim
 
 -- Every heartbeat examines up to this many processes itself.
 local SAMPLE_SIZE = 5
 
--- A survey without any examination. `entries` alternates between processes and their expiries, in
--- the order of expiry.
+-- A survey that only counts and names the processes. `entries` alternates between processes and
+-- their expiries, in the order of expiry.
 local function list_awaited(entries)
   local latest_expiry = tonumber(entries[#entries] or 0)
   local survey = { count = #entries / 2, names = {}, wait_end = latest_expiry }
@@ -38,8 +41,8 @@ local function later_if_known(first, second)
   return first and second and math.max(first, second)
 end
 
--- Examines each of these processes. If the caller may have the assignment to reclaim for absent
--- processes (see `assignment.lua`), it gets those that are ready for that.
+-- Examines each of these processes. One caller at a time has the assignment to reclaim for absent
+-- processes (see `assignment.lua`). If that is available, this caller gets the work that is due.
 local function survey_processes(entries, own_manifest, assignment)
   local survey = {
     names = {},
@@ -55,6 +58,7 @@ local function survey_processes(entries, own_manifest, assignment)
     local process = entries[i]
     local absent = examine_absent(process, entries[i + 1], assignment, is_uploading)
 
+    -- Even after its time is up, a process is awaited for an outstanding reclaim or upload.
     local is_still_awaited = absent.wait_end > now_us or absent.manifest or absent.last_piece
     if is_still_awaited then
       survey.names[#survey.names + 1] = process
@@ -123,14 +127,15 @@ local function survey_awaited(own_manifest)
     return survey
   end
 
-  -- One more entry shows whether the sample is complete, and another may be a Cluster's dummy.
+  -- Read two more entries than needed: one shows whether the sample has all processes, and the
+  -- other may be the dummy entry that the set has in a Cluster.
   local sample = read_entries(awaited_key, -SAMPLE_SIZE - 2)
   local assignment = #sample > 0 and read_assignment()
   local is_complete = #sample / 2 <= SAMPLE_SIZE
   if is_complete then return survey_processes(sample, own_manifest, assignment) end
 
-  -- This early, no reclaim is due, so the sample will do. But an old primary may serve a process
-  -- outside the sample for longer.
+  -- In the epoch's first second, no reclaim is due, so the sample will do. But an old primary may
+  -- serve a process outside the sample for longer, so `extend_from` is unknown.
   if is_in_renewal_pause() then
     local survey = survey_processes(sample, own_manifest, assignment)
     survey.extend_from = false

@@ -1,8 +1,6 @@
 -- Tries once to acquire a plain key. Plain keys have no shared leases and no queue.
--- A plain key is a Redis key that other libraries lock too; `value.lua` describes its value.
 --
--- Keys:
---   1  the lock key
+-- Key: the lock key, which other libraries lock too (`value.lua` has its format)
 -- Arguments (as in `../acquire.lua`; the others are ignored):
 --   1  the claim: `<id> <minimum hold> - <holder>`
 --   2  the TTL
@@ -27,6 +25,7 @@ local id = string.sub(ARGV[1], 1, {{ID_LEN}})
 local quarantine = ARGV[6] or ''
 local ttl = tonumber(ARGV[2])
 
+-- Two companion keys have the key's last token, and a tombstone if this id has ended.
 local companions = companion_prefix(key)
 local value, stored_token, tombstone =
   unpack(redis.call('MGET', key, companions .. ':plain', companions .. ':gone:' .. id))
@@ -44,6 +43,7 @@ end
 -- expired and only its minimum hold is left, unless it was released.
 local lease = find_lease(key, value, id)
 if lease then
+  -- A release after the lease's own expiry leaves only a tombstone.
   local was_released = lease.hold == '{{HOLD_RELEASED}}' or (tombstone and not is_held(lease))
   if was_released then return reply_held() end
 
@@ -60,8 +60,8 @@ end
 if tombstone then return { {{ACQUIRE_ID_REUSED}} } end
 if value then return reply_held() end
 
--- Unless the epoch is open, the key may only look free because its lease was lost. A missing
--- token floor reveals a flush, which the client has yet to learn of.
+-- After a data loss, the key may only look free until the new epoch opens. If nothing blocks the
+-- grant but the token floor is missing, the server was flushed. `{}` says that there is no record.
 local epoch_id = string.sub(ARGV[3], {{first epoch}})
 local blocker, quarantine_end = grant_blocker({}, epoch_id, quarantine)
 if blocker == 'wrong epoch' or (not blocker and not ensure_floor(epoch_id)) then
@@ -71,8 +71,8 @@ if blocker == 'quarantine' then
   return { {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, quarantine_end - now_us }
 end
 
--- The token is the time, unless an earlier one is at least as great. The floor, which is at least
--- every token so far, counts even if the key has a token: a reclaim may have stored an old one.
+-- The token is the time, unless an earlier token is at least as great. The token floor is a bound
+-- for those of all keys. It is always read, since a reclaim may have given this key an old token.
 local token = now
 local last_token = read_floor()
 if stored_token and stored_token > last_token then last_token = stored_token end

@@ -1,7 +1,6 @@
 -- Reads the lease on a plain key.
 --
--- Keys:
---   1  the lock key
+-- Key: the lock key
 -- Reply:
 --   {now, leases, waiters} as in `../inspect.lua`, with at most one lease and no waiters
 

@@ -1,7 +1,6 @@
 -- Raises the fencing token of a lease on a plain key, for a quorum (see `../raise.lua`).
 --
--- Keys:
---   1  the lock key
+-- Key: the lock key
 -- Arguments:
 --   1  the lease id
 --   2  the token, in 16 digits

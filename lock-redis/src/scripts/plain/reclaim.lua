@@ -1,10 +1,8 @@
 -- Reclaims leases on plain keys: stores them and their releases again after a restart, failover or
--- flush, which has begun a new epoch. A missing lease is restored unless another library holds the
--- key, or a newer lease has been granted.
--- A plain key is a Redis key that other libraries lock too; `value.lua` describes its value.
+-- flush. A missing lease is restored unless another library holds the key, or a newer lease had it.
 --
 -- Keys:
---   i       the lock key of lease i
+--   i       the lock key of lease i, which other libraries lock too (`value.lua` has its format)
 -- Arguments (as in `../reclaim.lua`; the others are ignored, or read by `../late.lua`):
 --   3i - 2  `<id> <minimum hold> - <holder>`
 --   3i - 1  `<token> <remaining time> <age> <state> <usage>`, where the state is one of
@@ -24,7 +22,12 @@
 --                 find_lease, format_value, store_lease, renew_lease
 --   ../late.lua   epoch_start, is_open, was_absent, is_late
 
--- A claim is what the client knows of lease i.
+-- A claim is what the client knows of lease i. `reclaim` adds three fields for the `restore_`
+-- functions, once it has read what the server has:
+--
+--   replaces_older  the key had an older lease, which `reclaim` has deleted
+--   is_key_free     the key has no value now, and has had no greater token
+--   is_late         the key may have had another holder while this one relied on its lease
 local function parse_claim(i)
   local id, hold, holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
   local token, remaining, age, state, usage =
@@ -53,19 +56,19 @@ local function read_stored(claim)
   }
 end
 
--- Stores a tombstone for the `tombstone_ttl` setting.
 local function store_tombstone(claim, tombstone)
   redis.call('SET', claim.tombstone_key, tombstone, 'PX', to_ms({{tombstone_ttl}}))
 end
 
 -- Whether the stored lease must have ended before the claimed one was granted: it has a lower
--- token, and is not from this epoch (see `has_new_lease` in `../restore.lua`). Tokens are times.
+-- token, and that token, which is a time, is from before this epoch.
 local function has_older_lease(claim, stored)
   if not stored.id or stored.id == claim.id or stored.token >= claim.token then return false end
+  -- An epoch that is still closed has granted nothing. If `INFO` hides the server's identity, so
+  -- that the epoch id is a stored one, the greater token always wins.
   return {{stored_epoch_id}} or not is_open or tonumber(stored.token) < epoch_start
 end
 
--- Whether the key may have had another holder while this one relied on its lease.
 local function is_claim_late(claim, stored)
   if claim.usage == '{{USED_EARLIER}}' then return false end
   if stored.tombstone == '{{TOMBSTONE_LATE}}' then return true end
@@ -75,7 +78,7 @@ local function is_claim_late(claim, stored)
   return is_late(greatest_token, tonumber(claim.token), claim.usage)
 end
 
--- Repeats a release. Returns whether the server has needed it.
+-- Repeats a release. Returns whether the server had lost it.
 local function restore_release(claim, stored)
   local is_still_held = stored.id == claim.id and stored.state == '{{STATE_HELD}}'
   if is_still_held then redis.call('DEL', claim.key) end
@@ -147,7 +150,7 @@ local function reclaim(claim)
   claim.is_key_free = (claim.replaces_older or not stored.value) and not has_newer_token
   claim.is_late = is_claim_late(claim, stored)
 
-  -- How long the restored lease blocks the key, or false if nothing was restored.
+  -- How long the key is now blocked: 0 after a restored release, and false if nothing was restored.
   local blocked_ms
   if claim.state == '{{STATE_HELD}}' then
     blocked_ms = restore_held(claim, stored)
@@ -162,7 +165,8 @@ local function reclaim(claim)
     return claim.is_late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
   end
 
-  -- Such a holder has overlapped with nobody, so its release must not report a loss.
+  -- Nothing was restored. But if the holder's work had ended before the key was granted again, it
+  -- has overlapped with nobody. The tombstone then keeps its release from reporting a loss.
   local may_still_release = claim.state ~= '{{STATE_RELEASED}}' and not stored.tombstone
   if may_still_release and has_ended_in_time(claim, stored) then
     store_tombstone(claim, '{{TOMBSTONE_RELEASED}}')

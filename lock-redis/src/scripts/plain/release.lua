@@ -1,9 +1,7 @@
--- Releases a lease on a plain key.
--- A plain key is a Redis key that other libraries lock too; `value.lua` describes its value.
+-- Releases a lease on a plain key. Without argument 4, it leaves a tombstone and the last token.
 --
--- Keys:
---   1  the lock key
--- Arguments (2 and 3 are ignored):
+-- Key: the lock key, which other libraries lock too (`value.lua` has its format)
+-- Arguments (in the layout of `../release.lua`, so 2 and 3 are unused):
 --   1  `<id> <kind> `. The kind is KIND_ABANDON if the caller never received the lease, so that its
 --      minimum hold does not apply.
 --   4  present if the id need not be remembered, since no duplicate of its acquire can arrive
@@ -29,8 +27,8 @@ local lease = find_lease(key, stored_value, id)
 -- False if the lease has expired or was released, and only its minimum hold is left.
 local has_holder = is_held(lease)
 
--- Such a release leaves nothing behind, since the token floor is at least its token. So a retry
--- finds no trace of the lease.
+-- Delete the lease and its last token (`:plain`), unless that token is ahead of the clock. The
+-- token floor keeps later tokens greater. There is no tombstone, so a retry finds no trace.
 if may_forget_id then
   if not lease and not tombstone then return { {{RELEASE_UNKNOWN_ID}}, now } end
   if has_holder and lease.token < now then
@@ -39,6 +37,7 @@ if may_forget_id then
   end
 end
 
+-- Unlike `has_holder`, this is also true for a lease that has expired during its minimum hold.
 local needs_release = lease and lease.hold ~= '{{HOLD_RELEASED}}'
 local remaining_hold_ms = 0
 if needs_release and kind ~= '{{KIND_ABANDON}}' then
@@ -48,6 +47,7 @@ end
 
 -- Another process may have reclaimed the lease late without its holder knowing.
 local was_late = tombstone == '{{TOMBSTONE_LATE}}'
+-- This call releases the lease in time, or an earlier attempt has.
 local counts_as_released = has_holder or tombstone == '{{TOMBSTONE_RELEASED}}'
 
 -- The tombstone rejects a delayed duplicate of the acquire, and tells a retry what happened.

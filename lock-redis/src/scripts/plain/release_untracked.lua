@@ -1,9 +1,13 @@
--- Releases a lease on a plain key (see `value.lua`) that the calling process does not track. Keys,
--- arguments and replies are those of `../release_untracked.lua`: {outcome, now}, followed by how
--- much longer the lease would have lasted if this call or an earlier attempt has ended it.
+-- Releases a lease on a plain key (see `value.lua`) that the calling process does not track, and
+-- notifies its holder. After a data loss, the holder or its peers would reclaim (restore) it. To
+-- ban that, the id's tombstone is kept for `ban_margin_ms` beyond the lease's expiry.
 --
--- After a data loss, the holder or its peers would reclaim (restore) the lease. To ban that, its
--- tombstone is kept for `ban_margin_ms` beyond the lease's expiry.
+-- Key: the lock key
+-- Arguments (3 is unused):
+--   1  `<id> <kind of release> `
+--   2  `<epoch id> <quarantine>`; the latter is usually empty, but not after a data loss
+--   4  the channel for revocations
+-- Reply: {outcome, now}, and the lease's remaining time if this call or an earlier one has ended it
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
 --   ../clock.lua  now
@@ -34,10 +38,9 @@ local reply = release()
 if type(reply) ~= 'table' then reply = { {{RELEASE_DONE}}, now } end
 if has_holder then announce_revocation(channel, id) end
 
--- The second argument is `<epoch id> <quarantine>`. The latter is usually empty, but not while the
--- server is recovering from a data loss.
 local has_quarantine = #ARGV[2] > {{EPOCH_ID_LEN}} + 1
 if ban_ms > redis.call('PTTL', tombstone_key) then
+  -- `release` has given the tombstone too short a TTL for the ban.
   redis.call('PEXPIRE', tombstone_key, ban_ms)
   local is_retry = not lease and reply[1] == {{RELEASE_ALREADY_DONE}}
   if has_holder or is_retry then reply[3] = math.max(ban_ms - ban_margin_ms, 0) * 1000 end

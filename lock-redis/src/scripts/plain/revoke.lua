@@ -1,8 +1,6 @@
--- Revokes the lease on a plain key.
--- A plain key is a Redis key that other libraries lock too; `value.lua` describes its value.
+-- Revokes the lease on a plain key, notifies its holder, and keeps it from being restored.
 --
--- Keys:
---   1  the lock key
+-- Key: the lock key, which other libraries lock too (`value.lua` has its format)
 -- Arguments (as in `../revoke.lua`; the others are ignored):
 --   3  the channel for revocations
 --   4  the token that the lease must have, or empty for any
@@ -21,7 +19,8 @@ local key, channel, only_token = KEYS[1], ARGV[3], ARGV[4]
 local value = redis.call('MGET', key)[1]
 local id, token, _, _, state = string.match(value or '', LEASE_PATTERN)
 
-if only_token ~= '' and tonumber(token or '') ~= tonumber(only_token) then return { 0 } end
+local has_other_token = only_token ~= '' and tonumber(token or '') ~= tonumber(only_token)
+if has_other_token then return { 0 } end
 
 -- A foreign value is never deleted, since it may not be a lock at all.
 if not id then

@@ -1,7 +1,8 @@
 -- Reads and writes the leases of `PlainRedis`. It locks plain keys: the same Redis keys that other
 -- libraries lock with `SET NX`. All other scripts in this folder include this file.
 --
--- A lease blocks its key for that key's Redis TTL. Any value but this is another library's lock:
+-- A lease lasts for the Redis TTL of its key. Its value has this format, and any other value is
+-- another library's lock:
 --
 --   <id> <token> <granted> <hold> <state> <holder>
 --
@@ -19,14 +20,13 @@
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
 --   ../clock.lua   now
 --   ../hold.lua    hold_outlasts_lease, own_expiry, is_held, lasting_until
---   ../builder.rs  FLOOR_KEY
+--   ../builder.rs  floor_key
 
 local LEASE_PATTERN = '^(%x+) (%d+) (%d+) (%d+) ([{{STATE_ON_HOLD}}{{STATE_HELD}}]) (.*)$'
 
--- `now` as a number.
 local now_us = tonumber(now)
 
--- For `../epoch.lua`: the epoch id of a client without quarantine.
+-- The epoch id of a client without quarantine. It is defined here for `../epoch.lua`.
 local NO_EPOCH = string.rep('-', {{EPOCH_ID_LEN}})
 
 -- Companion keys must be in the key's Cluster slot, so they keep its hash tag or use it as one.
@@ -41,20 +41,20 @@ local function to_ms(micros)
   return math.ceil(micros / 1000)
 end
 
--- The token floor is at least every token so far, and keeps tokens increasing if the clock steps
--- back. It is returned as a string, which is empty if the server has none.
+-- The token floor is a Redis key that is at least every token so far. It keeps tokens increasing if
+-- the clock steps back. It is returned as a string, which is empty if the server has none.
 local cached_floor = nil
 local function read_floor()
-  cached_floor = cached_floor or redis.call('GET', FLOOR_KEY) or ''
+  cached_floor = cached_floor or redis.call('GET', floor_key) or ''
   return cached_floor
 end
 
--- Stores the last token of a key whose lease lasts for another `ttl_ms`.
+-- Stores the last token of a key whose lease lasts for another `ttl_ms`, and raises the floor.
 local function store_token(key, token, ttl_ms)
   if read_floor() < token then
     cached_floor = token
     -- The placeholders append `XX` and `PX <ms>`, where the settings call for them.
-    redis.call('SET', FLOOR_KEY, token{{xx_option}}{{ttl_option}})
+    redis.call('SET', floor_key, token{{xx_option}}{{ttl_option}})
   end
 
   -- A token that is ahead of the clock stays until the clock catches up, for clients that ignore
@@ -69,8 +69,8 @@ local function find_lease(key, value, id)
   local stored_id, token, granted, hold, state, holder = string.match(value or '', LEASE_PATTERN)
   if stored_id ~= id then return nil end
 
-  -- The key exists, so its lease has not expired, and the exact time is not worth a command. The
-  -- exception is a minimum hold that outlasts the lease, since the expiry is the end of that hold.
+  -- The key exists, so its lease has not expired. Callers need no more than that, so infinity saves
+  -- a command. Only if the minimum hold outlasts the lease do they need the time when it ends.
   local expiry = math.huge
   if hold_outlasts_lease(hold) then expiry = now_us + redis.call('PTTL', key) * 1000 end
 
@@ -104,7 +104,7 @@ end
 local function renew_lease(key, lease, ttl)
   local ttl_ms = math.max(to_ms(ttl), redis.call('PTTL', key))
   if hold_outlasts_lease(lease.hold) then
-    -- The value of such a lease has its own expiry, so it has to be rewritten.
+    -- The Redis TTL is then that of the hold. The lease's own expiry is in its `hold` field.
     local _, hold = lasting_until(lease, now_us + ttl)
     redis.call('SET', key, format_value(lease, hold, '{{STATE_HELD}}'), 'PX', ttl_ms)
   else
@@ -113,7 +113,8 @@ local function renew_lease(key, lease, ttl)
   return ttl_ms
 end
 
--- Returns the holder in the format of `Holder::decode`: fields that are separated by tabs.
+-- Returns the holder in the format of `Holder::decode`: fields that are separated by tabs. Another
+-- library's lock gets only a label, and the word `foreign` as its fourth field.
 local function describe_holder(key, value)
   local _, _, _, _, _, holder = string.match(value or '', LEASE_PATTERN)
   if holder then return holder end
@@ -130,7 +131,7 @@ local function describe_holder(key, value)
 end
 
 -- Returns {permits, limit, token, expiry, granted, hold, holder} as `../inspect.lua` does, or nil
--- if the key is free. What is unknown of another library's lock is empty.
+-- if the key is free. The first two are 0, for exclusive. Another library's lock has empty fields.
 local function describe_lease(key, value)
   if not value and redis.call('TYPE', key).ok == 'none' then return nil end
 
