@@ -131,7 +131,7 @@ impl Drop for OpenCall<'_> {
             Some(Delivery::Missing) => {
                 tracker.remember(id, Delivery::Missing, blocking_time + MAX_TRANSIT);
             }
-            // No later call can use this id, so there is nothing to protect the hold from.
+            // `Received` only keeps a later call with this id from ending the hold. None can come.
             Some(Delivery::Received) if request.has_single_use_id() => tracker.forget(id),
             Some(Delivery::Received) => tracker.remember(id, Delivery::Received, blocking_time),
             None => {}

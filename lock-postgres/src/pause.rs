@@ -1,4 +1,5 @@
-//! The pause of new locks after a failover or a restore, and the messages that explain it.
+//! The pause of new locks after a failover or a restore, and the messages that explain it, with the
+//! formatting of their durations.
 //!
 //! The server may have lost leases whose holders are still working, so it waits in two stages:
 //!

@@ -57,7 +57,7 @@ pub(super) fn is_harmless(option: &str, value: &str) -> bool {
 
 impl Address<'_> {
     /// The driver's configuration, with defaults that suit locks where the address sets nothing.
-    pub(super) fn into_driver_config(mut self, server_count: usize) -> Result<Config> {
+    pub(super) fn into_driver_config(mut self, host_count: usize) -> Result<Config> {
         self.options.retain(|option, value| !is_harmless(option, value));
         // libpq and the driver have different names for this option.
         if let Some(count) = self.take("keepalives_count") {
@@ -65,7 +65,7 @@ impl Address<'_> {
         }
 
         let skips_standbys = match self.take("target_session_attrs").as_deref() {
-            None | Some("any") => server_count > 1,
+            None | Some("any") => host_count > 1,
             Some("read-write" | "primary") => true,
             Some(other) => {
                 let bound = "any, read-write or primary, since locks are on the primary";

@@ -23,7 +23,8 @@ impl Address<'_> {
 
 /// The `search_path` that the server would take from `options`.
 fn last_search_path(options: &str) -> Option<String> {
-    // The server ignores case in a setting's name, and reads a dash as an underscore.
+    // The server ignores case in a setting's name, and reads a dash as an underscore. An escaped
+    // space does not end the value.
     let options = options.to_ascii_lowercase().replace('-', "_").replace(r"\ ", "");
     let (_, rest) = options.rsplit_once("search_path=")?;
     rest.split(char::is_whitespace).next().map(str::to_owned)

@@ -31,7 +31,7 @@ impl Address<'_> {
         let certificates = self.take_certificates(own)?;
         let has_root = certificates.root.is_some();
 
-        // What `allow` and `prefer` mean, given the certificates.
+        // The mode for `allow` and `prefer`. It requires TLS if the certificates ask for that.
         let lenient_mode = if uses_system_roots {
             Mode::VerifyFull
         } else if has_own_root || has_own_certificate {

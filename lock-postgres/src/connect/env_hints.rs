@@ -6,10 +6,7 @@
 
 use leasehold::{Error, ErrorKind};
 
-use crate::error::{NO_PASSWORD, is_wrong_password};
-
-/// The SQLSTATE of a database that does not exist.
-const INVALID_CATALOG_NAME: &str = "3D000";
+use crate::error::{INVALID_CATALOG_NAME, NO_PASSWORD, is_wrong_password};
 
 /// What the environment has contributed to a connection's options.
 #[derive(Clone, Default)]
@@ -73,8 +70,8 @@ fn may_have_caused(option: &str, error: &Error, message: &str) -> bool {
         return error.argument() == Some(option) || message.contains(&format!("`{option}`"));
     }
 
-    // The server's messages may be translated, so its code is checked. PgBouncer has one code for
-    // all errors, so its message is.
+    // The server's messages may be translated, so this checks its code. PgBouncer has one code for
+    // all errors, so there the message decides.
     let lacks_database =
         error.code() == Some(INVALID_CATALOG_NAME) || message.contains("no such database");
     let is_denied_by_server = error.kind() == ErrorKind::Denied && error.code().is_some();

@@ -3,7 +3,7 @@
 //! The worker's task runs [`listen`]. After each `LISTEN`, the listener asks the worker to send a
 //! test message on the main connection, and counts as working only once a message has arrived. It
 //! pings the server while no messages come, and reconnects with backoff. Whenever it does not work,
-//! the process's lock waiters poll instead.
+//! lock waiters poll instead. The preflight also uses [`subscribe`] and [`send_test`].
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub(crate) async fn listen(
             () = stay_subscribed(dialer, inbox, test_wanted) => {}
             _ = is_active.wait_for(|is_active| !is_active) => {}
         }
-        inbox.set_receiving(false);
+        inbox.record_not_receiving();
     }
 }
 
@@ -60,13 +60,13 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
         inbox.revocations.notify_may_have_missed();
 
         let mut next = first_message(&mut link, dialer, test_wanted).await;
-        inbox.set_receiving(true);
+        inbox.record_receiving();
         while let Some(message) = next {
             inbox.deliver_notification(&message);
             next = next_message(&mut link, dialer).await;
         }
 
-        inbox.set_receiving(false);
+        inbox.record_not_receiving();
         let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed or silent");
         backoff.record_failure(&ended);
         inbox.listen_result.send_replace(Some(Err(ended)));
@@ -90,6 +90,7 @@ async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -
             return message;
         }
 
+        // The test may still arrive during the ping. It is never empty.
         if let PingResponse::Notification(message) = ping(link, dialer).await?
             && !message.is_empty()
         {

@@ -29,8 +29,8 @@ enum State {
 
 pub(crate) struct Readiness {
     state: watch::Sender<State>,
-    /// The end of the allowance for the first attempt after the last idle period, or the end of
-    /// that attempt if it came earlier. `None` before any such attempt.
+    /// Until when timeouts are suspended. The first attempt after an idle period sets this to the
+    /// end of its allowance, and moves it up if it ends sooner. `None` before any such attempt.
     reconnect_end: Mutex<Option<Timestamp>>,
 }
 
@@ -93,6 +93,7 @@ impl Readiness {
         if let Some(end) = &mut *self.reconnect_end.lock() {
             *end = now.min(*end);
         }
+        // `Connected` lasts until the process is idle, even if a later attempt fails.
         if !self.was_connected() {
             self.state.send_replace(outcome);
         }

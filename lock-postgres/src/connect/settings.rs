@@ -10,7 +10,7 @@ use crate::schema::LockSchema;
 pub(crate) struct ValidatedConfig {
     pub(crate) dialer: Dialer,
     /// The dialer for `listen_url`, if that is set.
-    pub(crate) listener: Option<Dialer>,
+    pub(crate) listen_dialer: Option<Dialer>,
     pub(crate) schema: LockSchema,
     /// The statement for all operations, `CALL leasehold.run(…)`, rewritten for that schema.
     pub(crate) run_sql: String,

@@ -12,7 +12,7 @@ use leasehold::{Result, observe};
 use leasehold_net::Timeout;
 use serde::Deserialize;
 
-use super::{Dialer, Link, Server};
+use super::{Dialer, Host, Link};
 
 /// Returns the server's [`Lineage`]. It fails on a standby.
 const LINEAGE: &str = "
@@ -38,15 +38,15 @@ struct Primary {
     link: Link,
 }
 
-/// Returns `link`, or else a link to a host that was promoted after the server of `link`.
+/// Returns `link`, or else a link to a host that was promoted after the host of `link`.
 pub(crate) async fn latest_primary(mut link: Link, dialer: &Dialer) -> Link {
-    if dialer.servers.len() < 2 {
+    if dialer.hosts.len() < 2 {
         return link;
     }
     let Ok(mut latest) = link.query::<Lineage>(LINEAGE, &[]).await else { return link };
 
-    let other_servers = dialer.servers.iter().filter(|server| link.server.as_ref() != Some(server));
-    let results = join_all(other_servers.map(|server| connect_to_primary(server, dialer))).await;
+    let other_hosts = dialer.hosts.iter().filter(|host| link.host.as_ref() != Some(host));
+    let results = join_all(other_hosts.map(|host| connect_to_primary(host, dialer))).await;
 
     for other in results.into_iter().filter_map(Result::ok) {
         if other.lineage.system == latest.system && other.lineage.timeline > latest.timeline {
@@ -65,12 +65,12 @@ pub(crate) async fn latest_primary(mut link: Link, dialer: &Dialer) -> Link {
 }
 
 /// Fails if the host is no primary, is silent, or hides its timeline.
-async fn connect_to_primary(server: &Server, dialer: &Dialer) -> Result<Primary> {
+async fn connect_to_primary(host: &Host, dialer: &Dialer) -> Result<Primary> {
     let timeout = match dialer.timeout {
         Timeout::Default(step) => Timeout::Default(step / TIMEOUT_DIVISOR),
         Timeout::Set(total) => Timeout::Set(total / TIMEOUT_DIVISOR),
     };
-    let host_dialer = Dialer { servers: vec![server.clone()], timeout, ..dialer.clone() };
+    let host_dialer = Dialer { hosts: vec![host.clone()], timeout, ..dialer.clone() };
     host_dialer.dial(read_lineage).await
 }
 

@@ -11,7 +11,10 @@ use leasehold::{Error, Result, observe, timeout_at};
 use tokio::sync::Notify;
 
 use super::{Link, ValidatedConfig};
-use crate::protocol::{Reply, Response};
+use crate::{
+    error::QUERY_CANCELED,
+    protocol::{Reply, Response},
+};
 
 /// The `statement_timeout` of a sweep on the main connection.
 pub(super) const SHORT_SWEEP_TIMEOUT: Duration = Duration::from_millis(250);
@@ -22,9 +25,6 @@ const LONG_SWEEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// After so many cancelled short sweeps, a long one follows. One is not enough: a brief stall of
 /// the server cancels the sweeps of many processes, which must not all open another connection.
 const CANCELLATIONS_BEFORE_LONG_SWEEP: u32 = 2;
-
-/// The SQLSTATE of a statement that has run into its `statement_timeout`.
-const QUERY_CANCELED: &str = "57014";
 
 /// The statements of one sweep, which return a [`Reply`]. Its commit need not be durable.
 ///

@@ -81,8 +81,8 @@ pub(crate) fn from_driver(error: tokio_postgres::Error) -> Error {
     };
 
     // Jobs and elections survive a rejected login if an earlier one has succeeded. A pooler can
-    // report the rejection in response to any statement, so it is marked here. The dialer removes
-    // the mark if no login has succeeded yet.
+    // report the rejection in response to any statement, so it is marked here. `LoginRetries`
+    // removes the mark if no login has succeeded yet.
     let is_rejected = is_login_rejected(&error);
     with_refused_relogin(error, is_rejected)
 }

@@ -10,12 +10,12 @@ use std::{error::Error as _, fmt::Debug, io, iter};
 use leasehold::{Effect, Error, ErrorKind};
 
 use self::sqlstate::{
-    DEADLOCK_DETECTED, INVALID_PASSWORD, LOCK_NOT_AVAILABLE, PROTOCOL_VIOLATION, QUERY_CANCELED,
+    DEADLOCK_DETECTED, INVALID_PASSWORD, LOCK_NOT_AVAILABLE, PROTOCOL_VIOLATION,
     SERIALIZATION_FAILURE,
 };
 pub(crate) use self::{
     driver::{NO_PASSWORD, TLS_ALGORITHM_REMEDY, from_driver, is_about_standby, not_replicated},
-    sqlstate::INSUFFICIENT_PRIVILEGE,
+    sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_CATALOG_NAME, QUERY_CANCELED},
 };
 
 /// The codes that a healthy server or PgBouncer returns now and then.

@@ -13,27 +13,27 @@ use leasehold::{LeaseId, Timestamp};
 use super::submission::Submission;
 use crate::protocol::Response;
 
-/// How long a process stays active after its last lease or call. That lets one of its periodic
-/// sweeps delete the rows that it has left, which the server retains for up to 13 s.
+/// How long a process stays active after its last lease or call. The server retains its rows for
+/// up to 13 s, so one of the process's own periodic cleanups can still delete them.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct Activity {
-    /// The leases that were not released.
-    held: BTreeMap<LeaseId, HeldLease>,
+    /// The leases that were granted, and were not yet released, lost or forgotten.
+    tracked: BTreeMap<LeaseId, TrackedLease>,
     /// When a lease was last held, or a call was made.
     last_active: Timestamp,
 }
 
 #[derive(Debug)]
-struct HeldLease {
+struct TrackedLease {
     granted_at: Timestamp,
     expires_at: Timestamp,
 }
 
 impl Activity {
     pub(super) const fn new(now: Timestamp) -> Self {
-        Self { held: BTreeMap::new(), last_active: now }
+        Self { tracked: BTreeMap::new(), last_active: now }
     }
 
     pub(super) fn record_arrival(&mut self, submission: &Submission) {
@@ -50,42 +50,43 @@ impl Activity {
         self.last_active = now;
         let Some(id) = submission.id else { return };
 
+        // `Done` says whether the operation has found its lease live.
         let is_lost = matches!(response, Some(Response::Done(false)));
         let has_succeeded = matches!(response, Some(Response::Granted(_) | Response::Done(true)));
         if is_lost || submission.kind.is_release_or_leave() {
-            self.held.remove(&id);
+            self.tracked.remove(&id);
         } else if has_succeeded && let Some(ttl) = submission.ttl {
             // A grant or a renewal.
-            let new_lease = HeldLease { granted_at: now, expires_at: now };
-            let lease = self.held.entry(id).or_insert(new_lease);
+            let new_lease = TrackedLease { granted_at: now, expires_at: now };
+            let lease = self.tracked.entry(id).or_insert(new_lease);
             lease.expires_at = lease.expires_at.max(now + ttl);
         }
     }
 
-    /// Whether any lease is tracked, including expired ones that are not forgotten yet.
-    pub(super) fn holds_leases(&self) -> bool {
-        !self.held.is_empty()
+    /// Whether any lease is tracked. It may have expired since the last `forget_expired`.
+    pub(super) fn tracks_leases(&self) -> bool {
+        !self.tracked.is_empty()
     }
 
-    pub(super) fn holds(&self, id: LeaseId, now: Timestamp) -> bool {
-        self.held.get(&id).is_some_and(|lease| lease.expires_at > now)
+    pub(super) fn is_live(&self, id: LeaseId, now: Timestamp) -> bool {
+        self.tracked.get(&id).is_some_and(|lease| lease.expires_at > now)
     }
 
     /// The leases that have not expired, as pairs of grant time and id.
-    pub(super) fn leases(&self, now: Timestamp) -> impl Iterator<Item = (Timestamp, LeaseId)> {
-        let live = self.held.iter().filter(move |(_, lease)| lease.expires_at > now);
+    pub(super) fn live_leases(&self, now: Timestamp) -> impl Iterator<Item = (Timestamp, LeaseId)> {
+        let live = self.tracked.iter().filter(move |(_, lease)| lease.expires_at > now);
         live.map(|(id, lease)| (lease.granted_at, *id))
     }
 
-    /// Forgets the leases that have expired. They count as activity until `now`.
+    /// Forgets the leases that have expired. If any lease was tracked, the process is active `now`.
     pub(super) fn forget_expired(&mut self, now: Timestamp) {
-        if self.holds_leases() {
-            self.held.retain(|_, lease| lease.expires_at > now);
+        if self.tracks_leases() {
+            self.tracked.retain(|_, lease| lease.expires_at > now);
             self.last_active = now;
         }
     }
 
-    /// Call [`forget_expired`](Self::forget_expired) first, which counts the held leases.
+    /// Call [`forget_expired`](Self::forget_expired) first, or leases won't count as activity.
     pub(super) fn is_idle(&self, now: Timestamp) -> bool {
         now.since(self.last_active) >= IDLE_TIMEOUT
     }

@@ -1,4 +1,5 @@
 //! The worker's end of the channel, which receives submissions and keeps them until they are sent.
+//! While a response is overdue, it also times out the callers that are waiting.
 
 use leasehold::{Clock, Effect, Error, Timestamp, timeout_at};
 use tokio::sync::mpsc;

@@ -54,7 +54,7 @@ impl ListenPolicy {
     /// holders must then confirm their leases.
     pub(super) fn start_if_due(&mut self, activity: &Activity, now: Timestamp) -> bool {
         // Only the oldest lease that is still held matters.
-        while self.unwatched.first().is_some_and(|(_, id)| !activity.holds(*id, now)) {
+        while self.unwatched.first().is_some_and(|(_, id)| !activity.is_live(*id, now)) {
             self.unwatched.pop_first();
         }
 
@@ -74,10 +74,10 @@ impl ListenPolicy {
         }
 
         let has_old_lease =
-            activity.leases(now).any(|(granted_at, _)| granted_at + WATCHED_LEASE_AGE <= now);
+            activity.live_leases(now).any(|(granted_at, _)| granted_at + WATCHED_LEASE_AGE <= now);
         if !has_old_lease {
             self.should_listen = false;
-            self.unwatched.extend(activity.leases(now));
+            self.unwatched.extend(activity.live_leases(now));
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Passes the operations of all tasks to the *worker*, the one task that has the connection.
 //!
 //! [`Pipeline::call`] encodes an operation as a [`Submission`], sends it to the [`worker`], and
-//! awaits the response. The worker batches the submissions, and has one round trip in flight at a
-//! time. It relies on these parts:
+//! awaits the response. The [`Pipeline`] also starts the worker, and gives the backend access to
+//! the settings and the inbox that both share.
+//!
+//! The worker sends batches, with one round trip in flight at a time. It relies on these parts:
 //!
 //! | Module | Job |
 //! |---|---|
@@ -89,7 +91,7 @@ impl Pipeline {
     }
 
     pub(crate) fn has_listen_url(&self) -> bool {
-        self.shared.settings.listener.is_some()
+        self.shared.settings.listen_dialer.is_some()
     }
 
     pub(crate) fn inbox(&self) -> &Inbox {
@@ -107,14 +109,14 @@ impl Pipeline {
         *self.submissions.lock() = self.spawn_worker(Some(caller));
         unconstrained(connected).await.map_err(|_| stopped())??;
 
-        let Some(listener) = &self.shared.settings.listener else { return Ok(()) };
+        let Some(dialer) = &self.shared.settings.listen_dialer else { return Ok(()) };
         // Locks work without notifications, so the listener gets only a part of its timeout here.
-        match self.first_listen_result(listener.timeout.get() / 5).await {
+        match self.first_listen_result(dialer.timeout.get() / 5).await {
             Ok(()) => Ok(()),
             Err(error) if error.is_retryable() => {
                 let error = &error as &dyn std::error::Error;
                 observe::warn!(
-                    server = listener.display_name,
+                    server = dialer.display_name,
                     error,
                     "waiters poll until listen_url works"
                 );
@@ -193,8 +195,8 @@ impl Pipeline {
         let (caller, response) = oneshot::channel();
         self.enqueue(priority, op, Some(caller))?;
 
-        // While the worker reconnects after an idle period, the locker's timeouts are extended. A
-        // report of that counts for one poll only, so each pending poll repeats it.
+        // While the worker reconnects after an idle period, `report_reconnect` suspends the
+        // locker's timeouts. That lasts for one poll only, so each pending poll calls it again.
         let mut response = pin!(unconstrained(response));
         let response = poll_fn(|context| {
             let polled = response.as_mut().poll(context);
@@ -257,6 +259,7 @@ impl Pipeline {
     }
 
     /// Starts [the worker](worker::run), and returns its channel. `None` if there is no executor.
+    /// With `connected`, the worker connects at once and reports the result there.
     fn spawn_worker(
         &self,
         connected: Option<oneshot::Sender<Result<()>>>,

@@ -1,6 +1,6 @@
 //! Concludes from the [`Facts`] what state the schema is in, and what "the script" would do to it.
 //!
-//! The script is `BACKEND_SQL`, which installs, upgrades and repairs the schema. That has two
+//! The script is `BACKEND_SQL`, which installs, upgrades and repairs the schema. The schema has two
 //! halves: the backend, which stores the locks, and the *fence*, a function with which applications
 //! check a token. Locks work without the fence.
 
@@ -77,6 +77,7 @@ impl Facts {
     pub(super) fn should_run_script(&self) -> bool {
         let can_repair_fence = self.may_replace_fence && !self.has_current_fence();
         let has_work = self.schema_state() != SchemaState::Current || can_repair_fence;
+        // An existing installation needs its owner's role, and a new one the right to create.
         let is_permitted = self.may_act_as_owner.unwrap_or(self.may_create);
 
         has_work && is_permitted && !self.script_stops_subscriber
@@ -88,9 +89,10 @@ impl Facts {
         let has_lost_leases = self.has_parts(&["meta"]) && !self.has_parts(&["claims"]);
         let pauses = match &self.status {
             Some(status) => status.pauses_after_failover(),
-            // An unreadable `failover_wait` probably has its default. A readable status is absent
-            // only if `meta` is empty.
-            None => !self.can_read_status(),
+            // `meta` is empty, so the script treats the schema as new, and begins no pause.
+            None if self.can_read_status() => false,
+            // The setting `failover_wait` can't be read, and probably has its default.
+            None => true,
         };
         has_lost_leases && pauses
     }

@@ -43,6 +43,7 @@ impl Claim {
         match self.lim {
             None => Mode::READ,
             Some(EXCLUSIVE_LIMIT) => Mode::Exclusive,
+            // No client stores an invalid limit. The fallback only avoids an error type.
             Some(limit) => {
                 Limit::new(limit).map_or(Mode::Exclusive, |limit| Mode::Shared { limit })
             }

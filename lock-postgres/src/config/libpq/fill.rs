@@ -114,6 +114,7 @@ impl Filler<'_, '_> {
             || (self.libpq.scope == Scope::ProtectionOnly && self.adds_no_protection(variable))
     }
 
+    /// Whether the address or the configuration already decides what the variable would.
     fn is_overridden(&self, variable: &Variable) -> bool {
         match variable.option {
             "host" if self.had_host => true,
@@ -149,6 +150,7 @@ impl Filler<'_, '_> {
         }
     }
 
+    /// Whether a variable that [`Libpq::read_protection_only`] has kept demands nothing after all.
     fn adds_no_protection(&self, variable: &Variable) -> bool {
         match variable.option {
             "options" => true,
@@ -195,6 +197,7 @@ impl Filler<'_, '_> {
         }
 
         // In a variable, `require` has libpq's meaning: it verifies only against a given root.
+        // The value `1` comes from `PGREQUIRESSL`, and means the same.
         let value = match (variable.option, variable.value.as_str()) {
             ("sslmode", "require" | "1") if self.address.has("sslrootcert") => "verify-ca",
             ("sslmode", "require" | "1") => "no-verify",

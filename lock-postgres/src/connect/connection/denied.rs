@@ -4,8 +4,6 @@
 //! open. A new login may then have the privileges again, so jobs and elections should retry instead
 //! of ending. `Connection::call` asks [`may_recover`] before it drops the denied connection.
 
-use std::sync::atomic::Ordering::SeqCst;
-
 use leasehold::{Timestamp, timeout_at};
 
 use crate::{
@@ -15,8 +13,8 @@ use crate::{
 
 /// Whether a new login may have the privilege that the session of `link` was denied.
 pub(super) async fn may_recover(link: &mut Link, settings: &ValidatedConfig) -> bool {
-    // Retries end when a new connection fails the preflight's privilege check. If even the denied
-    // session passes that check, they would go on forever.
+    // If the denied session passes the preflight's check, it lacks a privilege that the check does
+    // not cover. New connections would pass too, so nothing would ever end the retries.
     if passes_privilege_check(link, settings).await {
         return false;
     }
@@ -25,7 +23,7 @@ pub(super) async fn may_recover(link: &mut Link, settings: &ValidatedConfig) -> 
     }
 
     // No other user can replace a fixed one, so a rejected login is final from now on.
-    settings.dialer.was_accepted.store(false, SeqCst);
+    settings.dialer.login.retries.forbid();
     may_log_in_again(link, settings).await
 }
 
@@ -37,9 +35,10 @@ async fn passes_privilege_check(link: &mut Link, settings: &ValidatedConfig) -> 
     has_privileges.unwrap_or(false)
 }
 
-/// Whether a role still has the name of this session's user, or a pooler chose that user and can
-/// choose another. A new connection may not show that, because PgBouncer keeps a dropped user
-/// waiting instead of rejecting it.
+/// Whether the fixed user can log in again. It can if a role with its name exists. It also can if a
+/// pooler has mapped it to another role, since the pooler may choose a new one.
+///
+/// This asks the old session, because PgBouncer keeps a dropped user's new login waiting.
 async fn may_log_in_again(link: &mut Link, settings: &ValidatedConfig) -> bool {
     // Unlike `session_user`, this setting can be read after the role was dropped.
     let sql = "SELECT (to_regrole(quote_ident(role)) IS NOT NULL OR role <> $1)::text \

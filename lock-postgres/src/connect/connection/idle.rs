@@ -28,31 +28,35 @@ pub(super) enum IdleState {
     Replacing(Session),
 }
 
+pub(super) enum Reconnect {
+    Ordinary,
+    /// Callers get extra time for this attempt, less what they have lost on a stale connection.
+    FirstAfterIdle {
+        time_lost: Duration,
+    },
+}
+
 impl IdleState {
     pub(super) const fn is_kept(self) -> bool {
         matches!(self, Self::Kept(_))
     }
 
     /// Records that an attempt to connect begins.
-    ///
-    /// Callers get extra time only for the first attempt after an idle period. For that attempt,
-    /// this returns the time that they have already lost on a stale connection, and otherwise
-    /// `None`.
-    pub(super) const fn begin_reconnect(&mut self) -> Option<Duration> {
+    pub(super) const fn begin_reconnect(&mut self) -> Reconnect {
         match *self {
-            Self::Active | Self::Replacing(_) => None,
+            Self::Active | Self::Replacing(_) => Reconnect::Ordinary,
             Self::Closed => {
                 *self = Self::Active;
-                Some(Duration::ZERO)
+                Reconnect::FirstAfterIdle { time_lost: Duration::ZERO }
             }
             // The kept connection has ended before any call was sent on it.
             Self::Kept(session) => {
                 *self = Self::Replacing(session);
-                Some(Duration::ZERO)
+                Reconnect::FirstAfterIdle { time_lost: Duration::ZERO }
             }
             Self::Stale { session, time_lost } => {
                 *self = Self::Replacing(session);
-                Some(time_lost)
+                Reconnect::FirstAfterIdle { time_lost }
             }
         }
     }

@@ -3,7 +3,8 @@
 //! A [`Link`] is one socket, and the `Connection` outlives its links. For each round trip, the
 //! pipeline's worker [takes](Connection::take) the link, which connects if there is none
 //! ([`attempts`]). The worker hands it to `call` or `sweep` ([`round_trip`]), which put it back
-//! after a response or a harmless error, and otherwise drop it.
+//! after a response or a harmless error, and otherwise drop it. The notifications that arrive on
+//! the link go to the [`Inbox`].
 //!
 //! While the process is idle, the link is either closed or kept. A kept link is *stale* if it fails
 //! at its next use, usually because a proxy has dropped it. [`idle`] tracks that.
@@ -21,7 +22,7 @@ use leasehold::{
 };
 use leasehold_net::{FailureDetector, Timeout};
 
-use self::idle::IdleState;
+use self::idle::{IdleState, Reconnect};
 use super::{
     InstallPolicy, Link, ValidatedConfig, backoff::ReconnectBackoff, channel::Listening,
     predecessor::Predecessor, readiness::Readiness,
@@ -67,7 +68,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Takes the link, or connects if there is none.
-    pub(crate) async fn take(&mut self, holds_leases: bool) -> Result<Link> {
+    pub(crate) async fn take(&mut self, may_hold_leases: bool) -> Result<Link> {
         if let Some(link) = self.link.take() {
             return Ok(link);
         }
@@ -76,11 +77,12 @@ impl<'a> Connection<'a> {
         let Shared { settings, readiness, .. } = self.shared;
         let runtime = &settings.dialer.runtime;
         let began = runtime.now();
-        if let Some(time_lost) = self.idle.begin_reconnect() {
-            readiness.allow_reconnect_until((began + self.allowance()).before(time_lost));
+        if let Reconnect::FirstAfterIdle { time_lost } = self.idle.begin_reconnect() {
+            let allowance_end = began + self.allowance();
+            readiness.allow_reconnect_until(allowance_end.before(time_lost));
         }
 
-        let max_attempts = if holds_leases { MAX_ATTEMPTS } else { 1 };
+        let max_attempts = if may_hold_leases { MAX_ATTEMPTS } else { 1 };
         let attempt = attempts::connect(settings, self.install_policy(), max_attempts).await;
         self.backoff.record_attempt(&attempt);
         match &attempt {
@@ -141,7 +143,7 @@ impl<'a> Connection<'a> {
     /// Only a direct link to the URL's only host is kept. Behind a pooler, it could occupy a shared
     /// session. Among several hosts, only a new link finds the latest primary.
     pub(crate) fn keep_while_idle(&mut self) -> bool {
-        let has_one_host = self.shared.settings.dialer.servers.len() == 1;
+        let has_one_host = self.shared.settings.dialer.hosts.len() == 1;
         let direct_session = self.link.as_ref().and_then(|link| link.direct_session);
 
         self.idle = match direct_session {
@@ -168,15 +170,18 @@ impl<'a> Connection<'a> {
 
     /// Tells the waiters whether notifications arrive. With a `listen_url`, the listener does that.
     fn report_listening(&self) {
-        if self.shared.settings.listener.is_none() {
-            self.shared.inbox.set_receiving(self.listening() == Listening::On);
+        if self.shared.settings.listen_dialer.is_some() {
+            return;
+        }
+        match self.listening() {
+            Listening::On => self.shared.inbox.record_receiving(),
+            Listening::Off | Listening::Never => self.shared.inbox.record_not_receiving(),
         }
     }
 
-    /// Returns a function that says whether a probe has seen the server executing the current call,
-    /// so that its callers should keep waiting. It is always false with an explicit
-    /// `response_timeout`, which is strict.
-    pub(crate) fn work_detector(&self) -> impl Fn() -> bool + use<'a> {
+    /// Returns a function that says whether a probe has seen the server executing the current call.
+    /// Callers then keep waiting. An explicit `response_timeout` is strict, so it rules that out.
+    pub(crate) fn server_is_working_fn(&self) -> impl Fn() -> bool + use<'a> {
         let settings = &self.shared.settings;
         let detector = Arc::clone(&self.detector);
         let has_default_timeout = matches!(settings.response_timeout, Timeout::Default(_));

@@ -1,8 +1,8 @@
-//! The round trips that the pipeline's worker makes on the main connection.
+//! The three round trips that the pipeline's worker makes on the main connection: `call`, `sweep`
+//! and `send_test`.
 //!
-//! Each method gets the [`Link`] that the worker has taken from the [`Connection`]. `call` and
-//! `sweep` send their statement, wait for the response while a [`Probe`] watches for a dead link,
-//! and then put the link back or drop it.
+//! Each gets the [`Link`] that the worker has taken from the [`Connection`], and in the end puts it
+//! back or drops it. While `call` and `sweep` wait, a [`Probe`] watches for a dead link.
 
 use std::{future::pending, pin::pin, time::Duration};
 
@@ -17,12 +17,18 @@ use crate::{
     protocol::{Batch, Reply},
 };
 
+/// How the wait for a response has ended.
+enum Waited<T> {
+    Finished(Result<T>),
+    /// The link is dead, or has been silent for too long.
+    GaveUp,
+}
+
 impl Connection<'_> {
     /// Sends batches in one round trip, under this process's name on the server (`client`).
-    /// `when_overdue` starts to run once the response is overdue.
+    /// Once the response is overdue, `when_overdue` runs beside the wait to time out callers.
     ///
-    /// Any error but a lock conflict drops the link, since the address may lead to a healthy server
-    /// by now.
+    /// Any error but a lock conflict drops the link, since a new one may reach a healthy server.
     pub(crate) async fn call(
         &mut self,
         mut link: Link,
@@ -34,16 +40,16 @@ impl Connection<'_> {
         let sent = self.begin_round_trip(&link);
 
         let call = link.run(&settings.run_sql, client, batches);
-        let response = match self.await_response(&settings.run_sql, call, sent, when_overdue).await
-        {
-            Some(Err(error)) if error.code() == Some(INSUFFICIENT_PRIVILEGE) => {
-                // Jobs and elections retry after a refused login, and end after any other denial.
+        let waited = match self.await_response(&settings.run_sql, call, sent, when_overdue).await {
+            Waited::Finished(Err(error)) if error.code() == Some(INSUFFICIENT_PRIVILEGE) => {
+                // A denial ends jobs and elections, unless it is marked as a refused login. It gets
+                // that mark if a new login may help.
                 let may_recover = denied::may_recover(&mut link, settings).boxed().await;
-                Some(Err(with_refused_relogin(error, may_recover)))
+                Waited::Finished(Err(with_refused_relogin(error, may_recover)))
             }
-            response => response,
+            other => other,
         };
-        self.end_round_trip(link, sent, response, is_conflict)
+        self.end_round_trip(link, sent, waited, is_conflict)
     }
 
     /// Like [`call`](Self::call), for a short [`sweep`](mod@sweep) of expired rows. If only the
@@ -56,8 +62,8 @@ impl Connection<'_> {
         let sql = sweep::statements(&self.shared.settings, sweep::SHORT_SWEEP_TIMEOUT);
         let sent = self.begin_round_trip(&link);
 
-        let response = self.await_response(&sql, link.query_script(&sql), sent, when_overdue).await;
-        self.end_round_trip(link, sent, response, leaves_connection_usable)
+        let waited = self.await_response(&sql, link.query_script(&sql), sent, when_overdue).await;
+        self.end_round_trip(link, sent, waited, leaves_connection_usable)
     }
 
     /// Sends a test notification to this process's [`listener`]. A failure only drops the link,
@@ -80,15 +86,14 @@ impl Connection<'_> {
         self.shared.settings.dialer.runtime.now()
     }
 
-    /// Waits for the `response` to `statement`, and probes the server if it is late. `None` if the
-    /// link is dead, or has been silent for too long.
+    /// Waits for the `response` to `statement`, and probes the server if it is late.
     async fn await_response<T: Send>(
         &mut self,
         statement: &str,
-        response: impl Future<Output = T> + Send,
+        response: impl Future<Output = Result<T>> + Send,
         sent: Timestamp,
         when_overdue: impl Future<Output = ()> + Send,
-    ) -> Option<T> {
+    ) -> Waited<T> {
         let settings = &self.shared.settings;
         let runtime = &settings.dialer.runtime;
         let detector = &*self.detector;
@@ -98,16 +103,17 @@ impl Connection<'_> {
         let logging = log_if_server_hangs(&mut self.backoff, detector, runtime, sent);
         let overdue_work = detector.overdue().then(|()| join(when_overdue, logging));
 
-        // Only the branches below give the link up.
+        // `wait` asks whether the caller has given the link up. Here the `select!` ends it instead.
         let is_given_up = || false;
         let response = pin!(response);
-        tokio::select! {
+        let result = tokio::select! {
             biased;
-            response = detector.wait(runtime.clock(), response, is_given_up) => response,
+            result = detector.wait(runtime.clock(), response, is_given_up) => result,
             () = detector.until_dead(runtime.clock(), || probe.finds_connection_dead()) => None,
             () = until_stale(settings, detector, sent), if self.idle.is_kept() => None,
             never = overdue_work.then(|_| pending()) => never,
-        }
+        };
+        result.map_or(Waited::GaveUp, Waited::Finished)
     }
 
     /// Keeps the link after a response, or after an error that `is_harmless` to the link.
@@ -115,17 +121,17 @@ impl Connection<'_> {
         &mut self,
         link: Link,
         sent: Timestamp,
-        response: Option<Result<T>>,
+        waited: Waited<T>,
         is_harmless: fn(&Error) -> bool,
     ) -> Result<T> {
         let took = self.shared.settings.dialer.runtime.now().since(sent);
-        let error = match response {
-            Some(Err(error)) if !is_harmless(&error) => error,
-            Some(result) => {
+        let error = match waited {
+            Waited::Finished(Err(error)) if !is_harmless(&error) => error,
+            Waited::Finished(result) => {
                 self.keep_working_link(link, took);
                 return result;
             }
-            None => {
+            Waited::GaveUp => {
                 self.abandon(link);
                 Error::no_answer("batch", in_whole_millis(took))
             }
@@ -162,10 +168,10 @@ impl Connection<'_> {
     }
 }
 
-/// Ends when the first statement after an idle period should be given up.
+/// Ends when a link that was kept during an idle period counts as dead.
 ///
-/// Silence then probably means that a proxy has dropped the link. So the statement gets only one
-/// timeout, unless a probe has seen it running.
+/// A proxy has probably dropped such a link if it is silent. So its first statement gets only one
+/// timeout, unless a probe has seen that statement running.
 async fn until_stale(settings: &ValidatedConfig, detector: &FailureDetector, sent: Timestamp) {
     let runtime = &settings.dialer.runtime;
     runtime.sleep_until(sent + settings.response_timeout.get()).await;

@@ -9,7 +9,8 @@
 //! 4. Start to listen on the main connection, if a lease now needs that.
 //! 5. Every few seconds, *sweep*: have the server delete its expired rows.
 //!
-//! An idle process sends nothing until its next submission.
+//! An idle process sends nothing until its next submission. The same task also runs the listener,
+//! and the sweeps that take too long for the main connection.
 
 mod round_trip;
 
@@ -31,7 +32,8 @@ use crate::{
 /// How often an active process sweeps. A sweep also detects and replaces a dead connection.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The interval while a holder lacks a connection, and so would miss a revocation.
+/// The interval while the connection is down and a lease holder needs it, to hear of a revocation.
+/// Each sweep then tries to reconnect.
 const RECONNECT_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long an idle process keeps its silent connection. Load balancers commonly drop one after
@@ -50,7 +52,7 @@ pub(super) async fn run(
     let Shared { settings, inbox, .. } = &*shared;
     let test_wanted = &Notify::new();
     let long_sweep_wanted = &Notify::new();
-    let (is_active, while_active) = watch::channel(true);
+    let (active_sender, active_receiver) = watch::channel(true);
 
     let worker = Worker {
         settings,
@@ -65,14 +67,14 @@ pub(super) async fn run(
     };
 
     let listening = async {
-        match &settings.listener {
-            Some(dialer) => listen(dialer, inbox, test_wanted, while_active).await,
+        match &settings.listen_dialer {
+            Some(dialer) => listen(dialer, inbox, test_wanted, active_receiver).await,
             None => pending().await,
         }
     };
     // Only the first of these ever ends.
     tokio::select! {
-        () = worker.serve(connected, is_active) => {}
+        () = worker.serve(connected, active_sender) => {}
         () = sweep::serve_long_sweeps(settings, long_sweep_wanted) => {}
         () = listening => {}
     }
@@ -160,8 +162,8 @@ impl Worker<'_> {
                 self.connection.send_test(link).await;
             }
 
-            // The holders confirm their leases, and that same call starts to listen. So every
-            // revocation shows either in its response or in a notification.
+            // This makes the holders confirm their leases, in a call that also starts to listen. So
+            // each revocation shows either in the response to that call or in a notification.
             let now = runtime.now();
             if self.listen_policy.start_if_due(&self.intake.activity, now) {
                 self.inbox.revocations.notify_may_have_missed();
@@ -176,6 +178,7 @@ impl Worker<'_> {
                 };
                 self.next_sweep = runtime.now() + interval;
 
+                // The check for idleness runs once per sweep interval.
                 self.intake.add_arrivals();
                 self.intake.activity.forget_expired(now);
                 self.server.holds.forget_ended(now);
@@ -193,13 +196,13 @@ impl Worker<'_> {
     }
 
     fn wants_revocations(&self) -> bool {
-        self.listen_policy.should_listen() && self.intake.activity.holds_leases()
+        self.listen_policy.should_listen() && self.intake.activity.tracks_leases()
     }
 
     /// Waits until a submission arrives, the listener wants a test, or the connection is closed.
     async fn wait_for_work(&mut self) -> ControlFlow<Stop> {
         let is_listening_holder =
-            self.connection.listening() == Listening::On && self.intake.activity.holds_leases();
+            self.connection.listening() == Listening::On && self.intake.activity.tracks_leases();
 
         tokio::select! {
             biased;
@@ -218,12 +221,13 @@ impl Worker<'_> {
 
     /// Shortens the current interval between sweeps to [`RECONNECT_SWEEP_INTERVAL`].
     fn sweep_early_to_reconnect(&mut self) {
+        // `next_sweep` is usually the time of the last sweep plus `SWEEP_INTERVAL`.
         self.next_sweep = (self.next_sweep + RECONNECT_SWEEP_INTERVAL).before(SWEEP_INTERVAL);
     }
 
     /// Takes the open connection for a round trip, or connects.
     async fn take_link(&mut self) -> Result<Link> {
-        self.connection.take(self.intake.activity.holds_leases()).await
+        self.connection.take(self.intake.activity.tracks_leases()).await
     }
 
     /// Sweeps once. This fails only if the connection does.
@@ -234,8 +238,11 @@ impl Worker<'_> {
         self.update_listening(&mut link);
 
         // A sweep has no callers of its own, but those in the backlog wait behind it.
-        let when_overdue =
-            self.intake.time_out_callers(&mut [], self.settings, self.connection.work_detector());
+        let when_overdue = self.intake.time_out_callers(
+            &mut [],
+            self.settings,
+            self.connection.server_is_working_fn(),
+        );
 
         match self.connection.sweep(link, when_overdue).await {
             Ok(reply) => {

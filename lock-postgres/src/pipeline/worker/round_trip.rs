@@ -68,7 +68,7 @@ impl Worker<'_> {
     ) -> Result<Vec<Response>> {
         self.update_listening(&mut link);
         let can_listen =
-            link.channel.listening != Listening::Never || self.settings.listener.is_some();
+            link.channel.listening != Listening::Never || self.settings.listen_dialer.is_some();
         let client = if can_listen { &self.inbox.listening_name } else { &self.inbox.polling_name };
 
         let encoded: Vec<_> = batches.iter().map(|batch| encode(batch, client)).collect();
@@ -76,8 +76,11 @@ impl Worker<'_> {
             self.intake.unsent.record_sent(submission);
         }
 
-        let when_overdue =
-            self.intake.time_out_callers(batches, self.settings, self.connection.work_detector());
+        let when_overdue = self.intake.time_out_callers(
+            batches,
+            self.settings,
+            self.connection.server_is_working_fn(),
+        );
         let sent_at = self.settings.dialer.runtime.now();
         let replies = self.connection.call(link, client, &encoded, when_overdue).await?;
 

@@ -1,12 +1,17 @@
-//! Checks on a second connection whether the server is still executing a call whose response is
-//! late. The failure detector runs this [`Probe`] to tell a slow server from a dead connection.
+//! Tells a slow server from a dead connection when the response to a call is late.
 //!
-//! Behind a pooler, a client does not know which session runs its call. But the probe passes
-//! through the pooler's queue after that call, so by then the call has either started or been lost.
+//! A [`Probe`] opens a second connection, and asks whether the call is still running
+//! ([`progress`]). This works behind a pooler too: the probe passes through the pooler's queue
+//! after the call, so by then the call has either started or been lost.
 //!
-//! The probe therefore polls `pg_stat_activity` for calls that began before it. While there is one,
-//! the server is only slow (*stalled*), and the main connection is kept. Once there is none, the
-//! response is *due*. If it still does not come, the main connection is dead.
+//! The failure detector keeps the main connection while the probe reports one of two things:
+//!
+//! - A *stall*: the server is still working on the call.
+//! - A *silent server*, which does not react to the probe either. A new connection would not help.
+//!
+//! Once the call has ended, its response is *due*. If it does not come, the connection is dead.
+
+mod progress;
 
 use std::{
     future::{pending, ready},
@@ -18,8 +23,8 @@ use leasehold::{Result, Timestamp};
 use leasehold_net::{
     DIAL_INTERVAL, FailureDetector, SILENCE_TIMEOUT, Timeout, wait_for_late_response,
 };
-use serde::Deserialize;
 
+use self::progress::{Progress, Search, server_time};
 use super::{Link, ValidatedConfig};
 use crate::error::is_unresponsive;
 
@@ -32,41 +37,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A server counts as silent once a probe's connection attempt has been pending for this long.
 const CONNECT_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
-/// The server's time, in seconds since 1970.
-const NOW: &str = "SELECT date_part('epoch', statement_timestamp())::numeric::text";
-
-/// Returns the [`Progress`] of the sessions whose statement contains `$1`, and began by the time
-/// `$2`. One that has run for `$3` seconds is stalled.
-///
-/// Three things count as `hidden`: the server is a standby; the probe's own session does not show
-/// as active; or a session of this application is in a transaction, but its state can't be read.
-const PROGRESS: &str = "
-SELECT pg_catalog.to_json(CASE
-    WHEN bool_or(may_be_ours AND date_part('epoch', now() - query_start) >= $3::float8)
-        THEN 'stalled'
-    WHEN bool_or(may_be_ours) THEN 'running'
-    WHEN pg_is_in_recovery() OR bool_or(CASE pid
-        WHEN pg_backend_pid() THEN state IS DISTINCT FROM 'active'
-        ELSE state IS NULL AND application_name = current_setting('application_name')
-            AND coalesce(backend_xid, backend_xmin) IS NOT NULL END) THEN 'hidden'
-    ELSE 'ended' END)::text
-FROM (SELECT *, state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'
-        AND strpos(query, $1) > 0 AND query_start <= to_timestamp($2::float8) AS may_be_ours
-    FROM pg_catalog.pg_stat_activity WHERE datname = current_database()) AS sessions";
-
-/// What the server shows of the calls that may be this process's.
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Progress {
-    /// One has run for at least half of the time that this process had waited when it probed.
-    Stalled,
-    /// Only younger ones run. They are probably those of other processes, and end soon.
-    Running,
-    /// None is running.
-    Ended,
-    /// Nothing can be seen: on a standby, without `track_activities`, or if the call may have had
-    /// another user.
-    Hidden,
+/// What a probe has found out about the late response.
+#[derive(PartialEq)]
+enum Verdict {
+    /// The call is not running, so a working connection would deliver the response now.
+    Due,
+    Inconclusive,
 }
 
 /// The probing of one call on the main connection.
@@ -86,37 +62,41 @@ impl Probe<'_> {
         let runtime = &self.settings.dialer.runtime;
         let began = runtime.now();
 
-        let is_due = self.poll_until_call_ends().boxed().await;
+        let verdict = self.poll_until_call_ends().boxed().await;
         wait_for_late_response(runtime.clock(), runtime.now().since(began)).await;
-        is_due.unwrap_or(false)
+        verdict.is_ok_and(|verdict| verdict == Verdict::Due)
     }
 
-    /// Polls while the call may be running, and then returns whether its response is due.
-    async fn poll_until_call_ends(&self) -> Result<bool> {
+    /// Polls the server, and reports a stall, for as long as the call may be running.
+    async fn poll_until_call_ends(&self) -> Result<Verdict> {
         let runtime = &self.settings.dialer.runtime;
-        let stall_age = (runtime.now().since(self.sent) / 2).as_secs_f64().to_string();
+        let waited = runtime.now().since(self.sent);
 
         let mut link = self.connect().await?;
         let mut next_connect = runtime.now() + SILENCE_TIMEOUT;
 
-        let server_now: f64 = link.query(NOW, &[]).await?;
-        let latest_start = (server_now + POOLER_REORDER_MARGIN.as_secs_f64()).to_string();
+        let search = Search {
+            statement: self.statement,
+            latest_start: server_time(&mut link).await? + POOLER_REORDER_MARGIN.as_secs_f64(),
+            stall_age: (waited / 2).as_secs_f64(),
+        };
         let margin_end = runtime.now() + POOLER_REORDER_MARGIN;
 
         loop {
             let may_start_later = runtime.now() < margin_end;
-            match link.query(PROGRESS, &[self.statement, &latest_start, &stall_age]).await? {
+            match search.run(&mut link).await? {
                 Progress::Stalled => {
-                    // In a stall all processes probe, just when the application needs more
-                    // connections itself. So the probe disconnects for a while.
+                    // In a stall, all processes probe at once. Each disconnects for a while, so
+                    // that the probes don't use up the server's connections.
                     link.close();
                     self.report_stall_until(next_connect).await;
 
-                    // A commit waits forever if its standby was promoted. The new connection then
-                    // reaches that standby.
+                    // After a failover, this reaches the new primary. That ends the wait for a
+                    // commit that would hang forever on the old one.
                     link = self.connect().await?;
                     next_connect = runtime.now() + SILENCE_TIMEOUT;
                 }
+                // The pooler may not have started the call yet, so ask again after the margin.
                 _ if may_start_later => runtime.sleep_until(margin_end).await,
                 Progress::Running => {
                     self.report_stall();
@@ -124,13 +104,14 @@ impl Probe<'_> {
                 }
                 Progress::Ended => {
                     link.close();
-                    return Ok(true);
+                    return Ok(Verdict::Due);
                 }
                 Progress::Hidden => {
-                    // Only the length of the silence can tell.
+                    // Without evidence, the response is due after the longest allowed silence.
                     link.close();
                     let silence_end = self.sent + self.settings.response_timeout.silence();
-                    return Ok(runtime.now() >= silence_end);
+                    let is_due = runtime.now() >= silence_end;
+                    return Ok(if is_due { Verdict::Due } else { Verdict::Inconclusive });
                 }
             }
         }
@@ -160,12 +141,8 @@ impl Probe<'_> {
         }
     }
 
-    /// Opens the probe's connection.
-    ///
-    /// With the default timeout, the attempt also serves as the detector's *knock*: its test of
-    /// whether the server reacts at all. Until the server accepts or rejects an attempt, the
-    /// detector keeps the main connection. A new one would do no better, and after a hang it would
-    /// queue behind the attempts of all other processes.
+    /// Opens the probe's connection. With the default timeout, this also reports whether the server
+    /// is silent. An explicit timeout is strict, so a silent server gets no extra time.
     async fn connect(&self) -> Result<Link> {
         let dialer = &self.settings.dialer;
         let connecting = dialer.dial(|link| ready(Ok(link)));
@@ -181,16 +158,15 @@ impl Probe<'_> {
 
         let has_server_reacted = !attempt.as_ref().is_err_and(is_unresponsive);
         if has_server_reacted && self.detector.is_server_silent() {
-            // The detector lowers its latency to a knock's reaction time. Connection setup says
-            // nothing about the latency of calls, so this time is too long to have that effect.
-            let reaction_time = Duration::MAX;
-            self.detector.await_knock(dialer.runtime.clock(), ready(reaction_time)).await;
+            self.report_end_of_silence().await;
         }
         attempt
     }
 
-    /// Tells the detector after a grace period that the server does not react. This never ends,
-    /// and has the result type of the attempt that it runs beside.
+    /// Reports after a grace period that the server is silent. This never returns.
+    ///
+    /// The detector learns that from a *knock*: a test of whether the server reacts at all. The
+    /// server counts as silent from the start of a knock until its end.
     async fn report_silent_server(&self) -> Result<Link> {
         let runtime = &self.settings.dialer.runtime;
         runtime.sleep(CONNECT_GRACE_PERIOD).await;
@@ -203,5 +179,12 @@ impl Probe<'_> {
         let unanswered_knock = pending();
         self.detector.await_knock(runtime.clock(), unanswered_knock).await;
         pending().await
+    }
+
+    /// Ends the silence with a knock that is answered at once.
+    async fn report_end_of_silence(&self) {
+        // A short reaction time would lower the latency that the detector expects of calls.
+        const NOT_MEASURED: Duration = Duration::MAX;
+        self.detector.await_knock(self.settings.dialer.runtime.clock(), ready(NOT_MEASURED)).await;
     }
 }
