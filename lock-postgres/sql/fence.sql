@@ -1,10 +1,10 @@
 -- leasehold.fence: fails the transaction of a lock holder once a newer holder has used the key.
 --
--- It knows nothing of where the leases are kept, so the tokens of any backend will do. This script
--- installs, upgrades or repairs it, and keeps its rows and grants. It needs no superuser.
+-- It accepts the tokens of any backend. This script installs, upgrades or repairs it, and keeps its
+-- rows and grants. It needs no superuser.
 --
--- The script is one statement. It switches to the role that owns the fence, creates the table and
--- the functions `fence` and `forget_fences`, and lets backup users read the table.
+-- The script is one statement. As the fence's owner, it creates the table and the functions
+-- `fence`, `forget_fences` and `admit_backups`, which lets backup users read the table.
 DO $install$ DECLARE
     -- The first number of an advisory lock: `LHLN` in ASCII.
     schema_locks CONSTANT int := 1279806542;
@@ -53,7 +53,7 @@ INTO owner, version FROM pg_catalog.pg_proc
 WHERE pronamespace = 'leasehold'::regnamespace AND proname = 'fence' AND prosrc LIKE '%LH001%';
 owner := coalesce(owner, (SELECT tableowner FROM pg_catalog.pg_tables
     WHERE schemaname = 'leasehold' AND tablename = 'fences'), creator);
-IF version > 2 THEN
+IF version > 2 THEN -- never downgrade
     EXIT installation;
 ELSIF NOT pg_has_role(owner, membership) THEN
     RAISE WARNING '% is left as it is: only % can upgrade or repair it, or you after %',
@@ -80,8 +80,8 @@ ELSIF to_regclass('leasehold.fences_pkey') IS NULL THEN
     ALTER TABLE leasehold.fences ADD PRIMARY KEY (name);
 END IF;
 
--- No row that `forget_fences` has deleted had a greater token. This is a sequence, since every
--- snapshot sees the current value of that.
+-- No row that `forget_fences` has deleted had a greater token. Every snapshot sees a sequence's
+-- current value.
 IF to_regclass('leasehold.forgotten') IS NULL THEN
     CREATE SEQUENCE leasehold.forgotten MINVALUE 0 START 0;
 END IF;
@@ -105,7 +105,7 @@ DECLARE
     unread_timeout bigint := current_setting('tcp_user_timeout');
     max_idle_millis bigint;
     is_new boolean;
-    seen bigint;
+    seen bigint; -- the token that makes this one stale
 BEGIN
     IF num_nulls(key, token, owner, shared, max_idle) > 0 THEN
         RAISE 'invalid fence: no argument may be null' USING ERRCODE = 'null_value_not_allowed';

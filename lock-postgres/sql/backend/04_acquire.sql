@@ -1,14 +1,8 @@
--- Taking a key, and waiting for it.
+-- `acquire` and its helpers. A *claim* is the row of one request on one key; 01_tables.sql has its
+-- columns. An *offer* is a claim that reserves the key for a waiter.
 --
--- `acquire` serves a try, the first request of a waiter, and each of its polls. It first advances
--- the queue of each key, and notes what is in the way. Then one of these applies:
--- - The id already has a lease, or an *offer* that reserves the key for it. That is granted.
--- - Nothing is in the way, so a new lease is stored.
--- - The request waits, so it gets or keeps a place in the queue.
--- - It does not wait, or its time is up, so it is refused and has no place.
---
--- `t` is the current time, `k` a key, `o` an operation, and `r` its result. 02_helpers.sql explains
--- the other common parameters, and 01_tables.sql the columns of `claims`.
+-- `t` is the time, `o` an operation, and `r` its result: (answer, durable, messages).
+-- 02_helpers.sql explains the other parameters. In `lim`, 0 means exclusive.
 
 -- The response for a lease that began `age` ago.
 CREATE OR REPLACE FUNCTION leasehold.granted(token bigint, age bigint) RETURNS json
@@ -24,6 +18,8 @@ BEGIN
     -- The token must also exceed those of deleted claims. The floor is read only now, since a sweep
     -- may have deleted claims just before the caller looked for them.
     SELECT greatest(drawn, floor + 1) INTO drawn FROM leasehold.settings();
+    -- The columns are id, token, low, ends, since, ttl, hold, permits, lim, state, open, key,
+    -- holder, client and older.
     INSERT INTO leasehold.claims
     SELECT o.id, drawn, coalesce(bound, drawn),
         t + CASE WHEN waits THEN o.wait ELSE greatest(o.ttl, o.hold) END,
@@ -37,9 +33,11 @@ BEGIN
     RETURN drawn;
 END $$;
 
--- If `o.wait` is null, this is a single try, on one or more keys. Otherwise the request takes or
--- keeps its place in the queue of its one key, and gives that up if `o.wait` is 0. The operation
--- `poll` also wakes the client's other waiters on the key that have an offer.
+-- Grants a lease if nothing is in the way. Otherwise `o.wait` decides:
+-- - null: this is a try, on one or more keys, and is refused.
+-- - positive: the request takes or keeps a place in the queue of its one key.
+-- - 0: the request leaves that queue.
+-- The operation `poll` also wakes the client's other waiters that have an offer.
 CREATE OR REPLACE FUNCTION leasehold.acquire(o leasehold.op, t bigint, quarantine bigint,
     floor bigint DEFAULT NULL, present text DEFAULT NULL, OUT r leasehold.result)
 LANGUAGE plpgsql AS $$
@@ -61,7 +59,7 @@ BEGIN
     -- 1. Examine each key. After the loop, `claim` and `head` are those of the last key, which is
     --    the only key of a waiter.
     FOREACH each_key IN ARRAY o.keys LOOP
-        -- The id's open claim, or a tombstone that still refuses the id.
+        -- The id's open claim, or a closed one that still refuses the id. A `ttl` of 0 frees it.
         SELECT * INTO claim FROM leasehold.claims
         WHERE id = o.id AND key = each_key AND (open OR ends > t AND ttl IS DISTINCT FROM 0);
 
@@ -110,7 +108,8 @@ BEGIN
             END IF;
         END IF;
 
-        -- Note the first key that blocks the request. An open claim is still a waiter here.
+        -- Note the first key that blocks the request: by a quarantine, by a blocked waiter (an open
+        -- `claim` is one here), or by a lack of permits.
         IF refusal_reason IS NULL AND (quarantine > 0 OR head.waits OR claim.open
             OR NOT leasehold.fits(head.used, least(head.lim, o.lim), o.permits))
         THEN
@@ -123,16 +122,17 @@ BEGIN
         lowest_token := least(lowest_token, head.older[1], head.low);
     END LOOP;
 
-    -- 2. Grant what the id already has, if it has the same token on all keys. This is a repeated
-    --    acquire, or a waiter that accepts an offer, whose lease began with that offer. A lease
-    --    that has expired during its minimum hold is granted again, since nobody else has had the
-    --    key.
+    -- 2. Grant what the id already has, if it has the same token on all keys. This serves a retry,
+    --    or a waiter that accepts its offer. It also revives a lease that has expired during its
+    --    minimum hold, since nobody else has had the key.
     IF own_tokens IS NOT NULL THEN
         r.answer := '"id_reused"';
         IF cardinality(own_tokens) = cardinality(o.keys) AND claim.token = ALL (own_tokens) THEN
+            -- A waiter's lease began with its offer.
             lease_start := CASE WHEN claim.state = 'offered' AND o.wait IS NOT NULL
                 THEN claim.since ELSE t END;
             FOREACH each_key IN ARRAY o.keys LOOP
+                -- With a minimum hold, `ttl` records the lease's own end; see `expiry`.
                 UPDATE leasehold.claims own
                 SET state = 'held', ends = greatest(ends, lease_start + o.ttl, since + hold),
                     ttl = CASE WHEN hold IS NULL THEN ttl
@@ -144,33 +144,32 @@ BEGIN
         RETURN;
     END IF;
 
-    -- 3. Store a new lease or a new waiter, prolong a wait, or leave the queue at the deadline.
-    IF refusal_reason IS NULL OR o.wait > 0 AND claim.id IS NULL THEN
+    -- 3. Store the outcome.
+    IF refusal_reason IS NULL OR o.wait > 0 AND claim.id IS NULL THEN -- a new lease or waiter
         -- `advance` has stopped at the first waiter, so look for the last one.
         IF head.waits THEN
             SELECT greatest(min_token, max(token) + 1) INTO min_token FROM leasehold.claims
             WHERE key = each_key AND open AND token > 0 AND token >= min_token;
         END IF;
-        IF cardinality(o.keys) > 1 THEN
+        IF cardinality(o.keys) > 1 THEN -- one scan hint for all keys
             head.low := lowest_token;
             head.older := NULL;
         END IF;
         claim.token := leasehold.claim(o, t, min_token, head.low, head.older,
             refusal_reason IS NOT NULL);
     ELSIF o.wait > 0 AND claim.ends < t + o.wait - leasehold.patience() THEN
-        -- The id now has a later deadline, or its claim was stored by version 1.
+        -- Prolong the wait: it has a later deadline now, or was stored by version 1.
         UPDATE leasehold.claims SET ends = t + o.wait WHERE id = o.id AND key = each_key;
-    ELSIF o.wait = 0 THEN
+    ELSIF o.wait = 0 THEN -- leave the queue
         r.messages := r.messages || (leasehold.release(o, t, quarantine)).messages;
     END IF;
 
-    -- 4. Respond. A waiter learns how many are ahead, and any other refused request learns the age
-    --    of the blocking lease.
+    -- 4. Respond. A waiter learns `ahead`, and any other refused request `held_for`.
     IF refusal_reason IS NULL THEN
         r := (leasehold.granted(claim.token, 0), true, r.messages);
         RETURN;
     END IF;
-    IF o.wait > 0 AND (head.waits IS NOT TRUE OR head.last = claim.token) THEN
+    IF o.wait > 0 AND (head.waits IS NOT TRUE OR head.last = claim.token) THEN -- the first waiter
         ahead := 0;
     ELSIF o.wait > 0 THEN
         SELECT count(*) INTO ahead FROM (SELECT FROM leasehold.claims

@@ -56,8 +56,8 @@ BEGIN
     IF known ->> 'system' <> present ->> 'system' THEN known := known - 'had_standby'; END IF;
 
     IF cause IS NOT NULL AND settings.failover_wait > '0' THEN
-        -- After a failover, the time since this server became the primary counts as waited. Not so
-        -- for a copy, which may have run long before the old server stopped. A promotion is such a
+        -- After a failover, the time since this server became the primary counts as waited. A copy
+        -- may have run beside the old server, so its time does not count. A promoted server is a
         -- copy if it had a recovery target, or has streamed from no primary.
         began := leasehold.clock() - CASE WHEN cause = 'recovery'
                 OR cause = 'promotion' AND leasehold.unless_hidden('received') IS NOT NULL

@@ -23,8 +23,8 @@ EXCEPTION WHEN lock_not_available THEN
 END $$;
 
 -- Locks the rows that these operations can change: the open claims of their keys, and the claims of
--- their ids. Returns the keys with a row that another transaction has locked, which shows in that
--- `SKIP LOCKED` does not find it. `OFFSET 0` keeps the planner from flattening the subquery.
+-- their ids. Returns the keys with a row that `SKIP LOCKED` misses, since another transaction
+-- has locked it. `OFFSET 0` keeps the planner from flattening the subquery.
 CREATE OR REPLACE FUNCTION leasehold.lock_rows(ops jsonb) RETURNS text[] LANGUAGE sql AS $$
     SELECT array_agg(each_key)
     FROM (SELECT each_key, array_agg((op ->> 'id')::uuid) AS ids

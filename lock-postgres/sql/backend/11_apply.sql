@@ -1,20 +1,15 @@
--- `apply` runs a batch of operations in one transaction, with the rights of the schema's owner:
---
--- 1. Lock the keys. An operation whose key stays locked gets the response `busy`.
--- 2. Read the settings, and begin a quarantine if the server may have lost leases.
--- 3. Run uncontended acquires and releases by fast paths.
--- 4. Pass each remaining operation to its own function, in order.
--- 5. Add messages about the server's state.
--- 6. Decide whether the commit must be durable.
+-- `apply` runs a batch of operations in one transaction, with the rights of the schema's owner. It
+-- locks their keys (step 1), checks for a failover (2), runs uncontended acquires and releases
+-- inline (3), and passes all other operations to their functions (4). It then reports on the server
+-- (5), and decides whether the commit must be durable (6).
 --
 -- 01_tables.sql explains the columns of `claims`. Two idioms steer the planner: `token > 0` selects
 -- the partial index `claims_by_key`, and `OFFSET 0` keeps a subquery from becoming a join.
 
 -- `batch` is one of these:
--- - An object with the array `ops`. `run` adds the field `again` when it retries after a lock
---   conflict. A locked row makes the first attempt fail quickly, and the retry respond `busy`.
+-- - An object with the array `ops`. `run` adds the field `again` to retry after a lock conflict.
 -- - Only that array, for a sweep, which has no retry and so waits longer for a row.
--- - Null, to call `flush`. That way, users need no grant beyond those of earlier versions.
+-- - Null, to call only `flush`, which needs the owner's rights.
 --
 -- The `OUT` parameters must stay the same in all versions, so newer results are sent as messages:
 -- `pause HEALTH` while requests may be refused after a failover, and `limit MICROSECONDS` after a
@@ -29,15 +24,15 @@ SET plan_cache_mode = force_generic_plan SET lock_timeout = '1s' AS $$
 DECLARE
     ops jsonb := batch;
     op_count int;
-    give_up timestamptz;  -- the end of the wait for keys
+    give_up timestamptz;  -- the end of the wait for keys; null for a sweep
     is_retry boolean := ops -> 'again' IS NOT NULL;
     asks_limit boolean := ops -> 'asks_limit' IS NOT NULL;
-    lone jsonb;           -- set if the batch is a single operation on at most one key
+    lone jsonb;           -- the batch's only operation, if that has at most one key
     lone_key text;        -- that key
     keys text[];          -- for any other batch, the first key of each operation
     repeated text[];      -- the keys that more than one operation uses
     busy text[];          -- the keys that could not be locked
-    is_followed boolean;  -- whether an open claim is behind a released lease
+    is_followed boolean;  -- whether an open claim is behind the released lease
     durable boolean;      -- whether the commit must survive a crash
     timeline text; closed_until bigint; floor bigint; -- the columns of `meta`
     ticketed_client text; -- the client whose ticket was last checked
@@ -56,8 +51,8 @@ BEGIN
         RETURN;
     END IF;
 
-    -- 1. Lock the tables, and then the keys. All schemas share the locks on keys, so none of those
-    --    may be held during a wait for a table.
+    -- 1. Lock the tables before the keys. All schemas share the locks on keys, so a wait for a
+    --    table must not hold any.
     IF is_retry THEN -- the first attempt has already waited
         LOCK ONLY leasehold.meta, ONLY leasehold.claims, ONLY leasehold.clients
         IN ROW EXCLUSIVE MODE NOWAIT;
@@ -70,14 +65,15 @@ BEGIN
         give_up := clock_timestamp() + '100ms';
     END IF;
     op_count := jsonb_array_length(ops);
-    IF op_count = 1 AND ops #> '{0,keys,1}' IS NULL THEN -- the same as below, without a query
+    IF op_count = 1 AND ops #> '{0,keys,1}' IS NULL THEN -- one operation, with no second key
         lone := ops -> 0;
         lone_key := lone #>> '{keys,0}';
         IF NOT pg_try_advisory_xact_lock(leasehold.key_locks(), hashtext(lone_key)) THEN
             IF NOT leasehold.wait_for_key(lone_key, give_up) THEN busy := ARRAY[lone_key]; END IF;
         END IF;
     ELSE
-        -- All batches lock their keys in the order of the hashes, which prevents deadlocks.
+        -- All batches lock their keys in the order of the hashes, which prevents deadlocks. The
+        -- second `FILTER` takes each lock, and passes the keys for which that fails.
         keys := ARRAY(SELECT jsonb_array_elements(ops) #>> '{keys,0}');
         SELECT array_agg(each_key) FILTER (WHERE uses > 1),
             array_agg(each_key) FILTER (WHERE CASE
@@ -88,6 +84,7 @@ BEGIN
             FROM jsonb_array_elements_text(jsonb_path_query_array(ops, '$[*].keys[*]')) AS each_key
             GROUP BY 1 ORDER BY hashtext(each_key COLLATE "C")) AS sorted;
     END IF;
+    -- A retry locks its rows in advance. A first attempt fails quickly at a locked row.
     IF is_retry THEN
         busy := busy || leasehold.lock_rows(ops);
     ELSIF give_up IS NOT NULL THEN
@@ -101,8 +98,8 @@ BEGIN
             FROM jsonb_array_elements(ops) AS op));
     END IF;
 
-    -- 2. Read the settings, check for a failover, and only then read the clock. Here and in step 3,
-    --    the query of `settings()` is written out, which is faster.
+    -- 2. Check for a failover, and only then read the clock. `meta` has one row, which the order
+    --    finds by its index. Leases may be lost if `timeline` begins with another `origin`.
     SELECT meta.timeline, meta.closed_until, meta.floor,
         leasehold.micros(meta.failover_wait)
     INTO STRICT timeline, closed_until, floor, failover_wait
@@ -115,10 +112,10 @@ BEGIN
     now := leasehold.clock();
     quarantine := greatest(closed_until - now, 0);
 
-    -- 3. The fast paths, of one statement each. Whatever they don't match is left to step 4. Each
-    --    is written twice, because the form for a batch would slow a single operation by a twelfth.
+    -- 3. The fast paths, of one statement each. Whatever they don't match is left to step 4. A
+    --    `lone` operation has its own versions, since those for a batch would slow it by a twelfth.
     --
-    -- 3a. A single acquire, which is `locate` and `claim` in one statement.
+    -- 3a. A lone acquire.
     IF lone ->> 'op' = 'acquire' THEN
         -- The columns are id, token, low, ends, since, ttl, hold, permits, lim, state, open, key,
         -- holder and client. `closed` is the key's newest closed claim.
@@ -132,8 +129,8 @@ BEGIN
         LEFT JOIN (SELECT token, low, older FROM leasehold.claims
             WHERE key = lone_key AND NOT open AND token > 0 AND token > floor
             ORDER BY token DESC LIMIT 1) AS closed ON true
-        -- Only if the TTL has passed since any quarantine, the key has no open claim, and the id is
-        -- new.
+        -- The TTL must have passed since any quarantine. The key must have no open claim, in
+        -- `older` or from `low` on. And the id must be new.
         WHERE closed_until + (lone -> 'ttl')::bigint <= now AND closed.older IS NULL
             AND (SELECT token FROM leasehold.claims
                 WHERE key = lone_key AND open AND token > 0 AND token >= coalesce(closed.low, 0)
@@ -142,7 +139,7 @@ BEGIN
                 WHERE id = (lone ->> 'id')::uuid AND key = lone_key)
         RETURNING ARRAY[leasehold.granted(token, 0)] INTO answers;
     ELSIF lone ->> 'op' = 'release' THEN
-        -- 3b. A single release of a live exclusive lease without a minimum hold.
+        -- 3b. A lone release of a live exclusive lease without a minimum hold.
         UPDATE leasehold.claims own
         SET open = false, ends = now + leasehold.memory(), low = token, older = NULL
         WHERE id = (lone ->> 'id')::uuid AND key = lone_key
@@ -150,8 +147,7 @@ BEGIN
         RETURNING ARRAY['{"done": true}'::json], token, EXISTS (SELECT FROM leasehold.claims
             WHERE key = lone_key AND open AND token > 0 AND token > own.token OFFSET 0)
         INTO answers, claim_token, is_followed;
-        -- Pass the key on. The floor given here makes `advance` start at the claim that was just
-        -- closed, and skip all earlier ones.
+        -- Pass the key on. The last argument makes `advance` skip all earlier claims.
         IF is_followed THEN
             messages := (leasehold.advance(lone_key, now, quarantine, claim_token - 1)).messages;
         END IF;
@@ -215,7 +211,7 @@ BEGIN
             answers[op_number] := '{"done": true}';
         END LOOP;
     END IF;
-    durable := durable OR answers IS NOT NULL;
+    durable := durable OR answers IS NOT NULL; -- a fast path has changed a lease
 
     -- 4. Run the remaining operations in order.
     FOR op_number IN 1..op_count LOOP
@@ -225,8 +221,8 @@ BEGIN
         quarantine := greatest(closed_until - now, 0);
         result := NULL;
 
-        -- A waiter's call renews its client's ticket, unless most of that is left. This comes
-        -- first, so that the operation does not drop the waiters of a client that was slow.
+        -- A client's *ticket* keeps its waiters queued. A waiter's call renews it after a quarter
+        -- of its time. This comes first, so that the operation can't drop a slow client's waiters.
         IF operation.wait IS NOT NULL AND operation.client IS DISTINCT FROM ticketed_client THEN
             ticketed_client := operation.client;
             IF NOT leasehold.has_ticket(ticketed_client, now + leasehold.patience() * 3 / 4) THEN
@@ -278,7 +274,7 @@ BEGIN
         durable := durable OR result.durable;
     END LOOP;
 
-    -- 5. Add the messages `limit` and `pause`. The outer test saves time in the usual case.
+    -- 5. Add the messages `limit` and `pause`. The outer test only saves time.
     IF asks_limit OR closed_until + leasehold.max_ttl_wait() > now THEN
         messages := messages || array_remove(ARRAY[
             CASE WHEN asks_limit
