@@ -103,12 +103,6 @@ pub(crate) fn mode(info: &str) -> Option<&str> {
     field(info, "redis_mode").or_else(|| field(info, "server_mode"))
 }
 
-/// Runs [`check_supported`], and returns the result of [`supports_script_flags`].
-pub(crate) fn check_server(info: &str) -> Result<bool> {
-    check_supported(info)?;
-    Ok(supports_script_flags(info))
-}
-
 /// Rejects a server that is too old, or is a 32-bit build.
 pub(crate) fn check_supported(info: &str) -> Result<()> {
     let Some(redis) = field(info, "redis_version").and_then(Version::parse) else {

@@ -108,8 +108,8 @@ BEGIN
             END IF;
         END IF;
 
-        -- Note the first key that blocks the request: by a quarantine, by a blocked waiter (an open
-        -- `claim` is one here), or by a lack of permits.
+        -- Note the first key that blocks the request: by a quarantine, by a blocked waiter, by the
+        -- id's own open `claim` (a waiter, or a minimum hold), or by a lack of permits.
         IF refusal_reason IS NULL AND (quarantine > 0 OR head.waits OR claim.open
             OR NOT leasehold.fits(head.used, least(head.lim, o.lim), o.permits))
         THEN

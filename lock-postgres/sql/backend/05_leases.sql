@@ -6,8 +6,8 @@
 
 -- Ends a lease or a wait, and remembers its id. Responds whether the lease was live.
 --
--- Only the operation `release` keeps a minimum hold. With any other, such as `leave`, no caller has
--- received the grant, so the hold ends too.
+-- Only the operation `release` keeps the minimum hold of a held lease. With any other, such as
+-- `leave`, no caller has received the grant, so the hold ends too. A released lease keeps its hold.
 CREATE OR REPLACE FUNCTION leasehold.release(o leasehold.op, t bigint, quarantine bigint,
     floor bigint DEFAULT NULL, present text DEFAULT NULL, OUT r leasehold.result)
 LANGUAGE plpgsql AS $$

@@ -118,7 +118,7 @@ impl Facts {
 
         Self {
             run_id: field("run_id").map(str::to_owned),
-            unsupported: info::check_server(info).err().map(|error| error.to_string()),
+            unsupported: info::check_supported(info).err().map(|error| error.to_string()),
             is_sentinel: info::mode(info) == Some("sentinel"),
             is_cluster_node: info::mode(info) == Some("cluster"),
             replica_mode,

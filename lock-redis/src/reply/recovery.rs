@@ -36,24 +36,24 @@ pub(crate) enum HeartbeatReply {
 pub(crate) struct Registered {
     pub(crate) now: ServerTime,
     /// When the server's epoch was first recorded.
-    pub(crate) since: ServerTime,
+    pub(crate) epoch_start: ServerTime,
     /// The earliest end of the quarantine. Zero if the epoch is open.
-    pub(crate) closed: ServerTime,
+    pub(crate) earliest_opening: ServerTime,
     /// When this process's registry entry expires. Zero if it has none.
-    pub(crate) until: ServerTime,
+    pub(crate) registered_until: ServerTime,
     pub(crate) awaited: Awaited,
     /// All other processes, if the client asked for them.
     pub(crate) others: Vec<Entry>,
     /// Whether the server grants new locks, and has no replica.
-    pub(crate) alone: bool,
+    pub(crate) is_open_standalone: bool,
     /// From when leases may be extended during the quarantine. Zero if that is not known.
     pub(crate) extends_from: ServerTime,
     /// The absent processes whose leases this process must now reclaim.
-    pub(crate) absent: Vec<(ProcessName, ManifestHead)>,
+    pub(crate) to_reclaim: Vec<(ProcessName, ManifestHead)>,
     /// The server's `INFO replication`, from before the call has written anything.
     pub(crate) replication: String,
     /// The manifests of which the server wants more pieces, each with the last piece that it has.
-    pub(crate) wanted: Vec<(ProcessName, PieceNumber)>,
+    pub(crate) to_upload: Vec<(ProcessName, PieceNumber)>,
     /// The time of the last revocation, as the server stores it. Empty if there was none.
     pub(crate) last_revocation: String,
     /// Whether the epoch had stopped waiting for holders to return before this call. It was either
@@ -120,16 +120,16 @@ fn parse_registered(fields: &[Value]) -> Option<Registered> {
     let mut fields = fields.iter();
     Some(Registered {
         now: number(fields.next()?)?,
-        since: number(fields.next()?)?,
-        closed: number(fields.next()?)?,
-        until: number(fields.next()?)?,
+        epoch_start: number(fields.next()?)?,
+        earliest_opening: number(fields.next()?)?,
+        registered_until: number(fields.next()?)?,
         awaited: parse_awaited(fields.next()?)?,
         others: from_redis_value_ref(fields.next()?).ok()?,
-        alone: flag(fields.next()?)?,
+        is_open_standalone: flag(fields.next()?)?,
         extends_from: number(fields.next()?)?,
-        absent: from_redis_value_ref(fields.next()?).ok()?,
+        to_reclaim: from_redis_value_ref(fields.next()?).ok()?,
         replication: text(fields.next()?)?.to_owned(),
-        wanted: from_redis_value_ref(fields.next()?).ok()?,
+        to_upload: from_redis_value_ref(fields.next()?).ok()?,
         last_revocation: text(fields.next()?)?.to_owned(),
         was_established: flag(fields.next()?)?,
         // An empty array means that there is no summary.

@@ -12,7 +12,8 @@
 --        `<ticket TTL> <channel>`  wait. The ticket keeps the waiter queued for that long, and its
 --                                  process subscribes to the channel.
 --        `0 <channel>`             a waiter's last call, at its deadline. It takes a lease that was
---                                  granted meanwhile, or else leaves the queue.
+--                                  granted meanwhile, or else leaves the queue. `group.lua`
+--                                  never gets such a call.
 --   5  the mode: `x` for exclusive, or `s<permits>.<limit>`, where a read lock has the limit 0
 --   6  a time if the server is in quarantine: it grants nothing after a data loss (see `epoch.lua`)
 --   7  optional: the TTL of one ticket for all waiters of this process

@@ -67,6 +67,7 @@ impl Op {
             Self::Acquire
                 | Self::Resume
                 | Self::Group
+                | Self::GroupInBulk
                 | Self::ReclaimLeases
                 | Self::Inspect
                 | Self::Summary

@@ -1,6 +1,6 @@
 -- Completes a handover, in which one process detaches an exclusive lease and another resumes it.
 -- The lease is replaced by a new one with a greater token. The key is never free in between, and
--- the waiters keep their positions.
+-- the waiters of this epoch keep their positions.
 --
 -- Key: the record of the lock key (see `record.lua`)
 -- Arguments (in the layout of `acquire.lua`, so 5 is unused):

@@ -8,6 +8,8 @@
 //! Active ── idle ──> Closed ── begins to connect ──> Active
 //! Active ── idle ──> Kept ──── response ───────────> Active
 //!                    Kept ──── failure ──> Stale ── begins to connect ──> Replacing ──> Active
+//!                    Kept ──── closed while idle ──> Closed
+//!                    Kept ──── lost without a call, begins to connect ──> Replacing
 //! ```
 
 use std::time::Duration;

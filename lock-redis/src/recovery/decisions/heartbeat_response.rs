@@ -101,14 +101,14 @@ fn on_first_response(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) 
 
     // A flush removes the entry from the replicas too, and the server may have granted leases
     // before this process noticed the flush.
-    let epoch_age = Duration::from_micros(reply.now.saturating_sub(reply.since));
+    let epoch_age = Duration::from_micros(reply.now.saturating_sub(reply.epoch_start));
     forget_replicated_entry(cx, sent.before(epoch_age));
 
     // Behind a single address, a process that is late for this epoch has kept using the old
     // primary. That primary misses this epoch's renewals, which begin after the renewal pause. So
     // it may have granted this process a key that another still holds here. Replaying the release
     // of such a grant would end the other's lease.
-    let is_late = reply.was_established && !cx.server.has_settled_in(reply.since);
+    let is_late = reply.was_established && !cx.server.has_settled_in(reply.epoch_start);
     if is_late && cx.server.settings.setup == Setup::Address {
         let pause_ended = (sent + RENEWAL_PAUSE).before(epoch_age);
         cx.leases.forget_releases(cx.shard(), pause_ended);
@@ -117,13 +117,18 @@ fn on_first_response(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) 
 
 fn record_own_entry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
     let entry = &mut cx.server.entry;
-    let has_no_entry = reply.until == 0;
-    entry.until = heartbeat.sent + Duration::from_micros(reply.until.saturating_sub(reply.now));
-    entry.stored_end = Some(reply.until);
-    entry.is_removed = has_no_entry && reply.alone;
+    let has_no_entry = reply.registered_until == 0;
+    entry.until =
+        heartbeat.sent + Duration::from_micros(reply.registered_until.saturating_sub(reply.now));
+    entry.stored_end = Some(reply.registered_until);
+    entry.is_removed = has_no_entry && reply.is_open_standalone;
 
     let payload = &heartbeat.payload;
-    let ttl = if reply.alone { payload.entry_ttl.alone } else { payload.entry_ttl.with_replicas };
+    let ttl = if reply.is_open_standalone {
+        payload.entry_ttl.alone
+    } else {
+        payload.entry_ttl.with_replicas
+    };
     entry.ttl = if payload.is_periodic() { ttl } else { entry.ttl.max(ttl) };
 }
 
@@ -139,7 +144,8 @@ fn record_epoch(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered)
     let is_far_ahead = |time: &ServerTime| *time > reply.now + micros(SHORTEST_QUARANTINE);
     let latest_time = server.last_heartbeat.latest_time(sent);
     // The server waits no longer than its quarantine, whose end is 0 in an open epoch.
-    let awaited_time = latest_time.map(|latest| latest.min(reply.closed)).filter(is_far_ahead);
+    let awaited_time =
+        latest_time.map(|latest| latest.min(reply.earliest_opening)).filter(is_far_ahead);
     let flushes = field(&reply.replication, "flushes").and_then(|count| count.parse().ok());
 
     server.last_heartbeat = LastHeartbeat {
@@ -148,7 +154,7 @@ fn record_epoch(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered)
         responded_at: Some(reply.now),
         awaited_time,
         epoch_id: server.epoch.id.clone(),
-        epoch_start: reply.since,
+        epoch_start: reply.epoch_start,
         epoch_key: Some(heartbeat.epoch_key.clone()),
         quarantine_state: server.epoch.status.quarantine_state(),
         failover: heartbeat.failover.unwrap_or_default(),
@@ -168,7 +174,7 @@ fn record_other_processes(cx: &mut Context<'_>, reply: &Registered) {
 
     // In an open epoch, the keys of absent processes are free until the next heartbeat has
     // reclaimed their leases.
-    if !reply.absent.is_empty() && cx.server.epoch.is_open() {
+    if !reply.to_reclaim.is_empty() && cx.server.epoch.is_open() {
         cx.notify(Notice::HeartbeatIsDue);
     }
 }

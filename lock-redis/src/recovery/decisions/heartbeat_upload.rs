@@ -36,16 +36,16 @@ pub(super) fn finish_or_follow_up(
     let server = &mut *cx.server;
 
     // `wanted` names each incomplete manifest, with the last piece that the server has of it.
-    let own = reply.wanted.iter().find(|(name, _)| *name == server.settings.name);
+    let own = reply.to_upload.iter().find(|(name, _)| *name == server.settings.name);
     server.writer.last_stored_piece = match own {
         Some((_, last_stored)) => *last_stored,
         None => server.writer.pieces.last_number(),
     };
 
     // Ignore the pieces that this process does not have either.
-    reply.wanted.retain(|(name, last)| pieces_after(server, name, *last).next().is_some());
+    reply.to_upload.retain(|(name, last)| pieces_after(server, name, *last).next().is_some());
     // An announcement gets no follow-up, since its process must first reclaim its leases.
-    if payload.reason == Reason::Announce || reply.wanted.is_empty() {
+    if payload.reason == Reason::Announce || reply.to_upload.is_empty() {
         record_published(cx, payload, &reply, sent);
         return Ok(None);
     }
@@ -56,12 +56,12 @@ pub(super) fn finish_or_follow_up(
         return Ok(None);
     }
 
-    let has_made_no_progress = reply.wanted == payload.uploads;
+    let has_made_no_progress = reply.to_upload == payload.uploads;
     if has_made_no_progress {
         return Err(unavailable("the server does not store the pieces of a manifest"));
     }
 
-    let follow_up = HeartbeatPayload { is_follow_up: true, uploads: reply.wanted, ..payload };
+    let follow_up = HeartbeatPayload { is_follow_up: true, uploads: reply.to_upload, ..payload };
     Ok(Some(build_call(cx, follow_up)))
 }
 

@@ -128,11 +128,12 @@ impl EpochStatus {
 
         Self {
             epoch_key,
-            epoch_start: reply.since,
+            epoch_start: reply.epoch_start,
             responded_at: Some(reply.now),
             sent,
-            closed_until: (reply.closed != 0).then(|| reply.closed.max(reply.awaited.ends)),
-            earliest_end: sent + from_now(reply.closed),
+            closed_until: (reply.earliest_opening != 0)
+                .then(|| reply.earliest_opening.max(reply.awaited.ends)),
+            earliest_end: sent + from_now(reply.earliest_opening),
             awaited: reply.awaited.count,
             awaited_sample: awaited_sample.collect(),
             extends_from: (reply.extends_from != 0).then_some(extends_from),
