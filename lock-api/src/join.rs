@@ -4,7 +4,7 @@ use futures::future::{BoxFuture, MaybeDone};
 
 /// Like [`futures::future::join_all`], which instantiates over a hundred functions for each type of
 /// future, in every user's first build. This instantiates them once, but allocates for each future,
-/// so it is not for the path of a single lock.
+/// so it is not for acquiring, renewing or releasing a single lock.
 pub fn join_all<'a, T: Send + 'a>(
     futures: impl IntoIterator<Item: Future<Output = T> + Send + 'a>,
 ) -> BoxFuture<'a, Vec<T>> {

@@ -68,7 +68,8 @@ async fn release_of_an_untracked_plain_vote_leaves_no_ban() {
         let server = RedisServer::start();
         let holder = PlainRedis::connect(without_recovery(&server)).await.unwrap();
         let node = PlainRedis::connect(defaults(server.url())).await.unwrap();
-        let _quorum = is_in_quorum.then(|| QuorumBackend::all([node.clone()]).unwrap());
+        let _quorum =
+            is_in_quorum.then(|| QuorumBackend::all([node.clone(), node.clone()]).unwrap());
         let vote = AcquireRequest::new(key("k"), id(), ttl_ms(3_600_000));
         expect_granted(&holder, &vote).await;
 

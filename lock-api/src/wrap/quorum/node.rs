@@ -33,8 +33,14 @@ pub(super) struct Node {
     round_trip: Mutex<Duration>,
 }
 
+/// Tells a backend that it is a node of a quorum, which it learns from a call of `voter`.
+pub(super) fn enrol(server: &dyn LockBackend) {
+    let _voter = server.voter();
+}
+
 impl Node {
     pub(super) fn new(server: Arc<dyn LockBackend>, number: u8, runtime: Runtime) -> Self {
+        enrol(&*server);
         let round_trip = Mutex::new(MAX_NODE_TIMEOUT);
         Self { server, number, runtime, backlog: Backlog::default(), round_trip }
     }

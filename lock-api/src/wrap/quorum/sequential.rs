@@ -133,7 +133,8 @@ impl Quorum {
         let Ballot { acquisition_id, ref vote, ttl, .. } = *ballot;
         let raise =
             self.nodes.iter().map(|node| Arc::clone(node).raise(Arc::clone(vote), None, token));
-        join_all(raise).await.into_iter().collect::<Result<Vec<_>>>()?;
+        // This is on the path of every lock.
+        futures::future::join_all(raise).await.into_iter().collect::<Result<Vec<_>>>()?;
 
         let lease = ballot.win(token, 0..self.nodes.len());
         let lease = lease.ok_or_else(|| given_up(Effect::Unknown))?;
