@@ -1,5 +1,4 @@
-//! Measures a typical workload: several processes hold renewed locks, and therefore write
-//! manifests.
+//! Measures a typical workload: several processes do short work under locks.
 
 use std::time::Duration;
 

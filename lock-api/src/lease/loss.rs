@@ -25,9 +25,9 @@ pub enum Loss {
     Shutdown,
     /// The holder has lost contact with the server, and a failover or restart may lose the lease.
     ///
-    /// On Redis, no replica or other process may have a copy of the lease yet. On a PostgreSQL
-    /// server that has had a standby, the lease got no confirmation for five minutes, or for
-    /// `failover_wait` if that is longer.
+    /// On Redis, the next primary may not know yet that it must wait for the lease. On a
+    /// PostgreSQL server that has had a standby, the lease got no confirmation for five minutes, or
+    /// for `failover_wait` if that is longer.
     Unconfirmed,
 }
 
