@@ -30,13 +30,19 @@ PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leas
 -- `heir`: a permanent role from which that user inherits CREATE on the schema, or on the database
 -- if there is no schema yet. Other users own what they install, since they may be tenants of one
 -- group.
+WITH place AS (
+    SELECT datdba AS database_owner, coalesce(
+        (SELECT coalesce(nspacl, acldefault('n', nspowner)) FROM pg_catalog.pg_namespace
+            WHERE nspname = 'leasehold'),
+        datacl, acldefault('d', datdba)) AS acl
+    FROM pg_catalog.pg_database WHERE datname = current_database()
+), may_create AS (
+    SELECT CASE grantee WHEN 'pg_database_owner'::regrole THEN database_owner ELSE grantee END AS id
+    FROM place, aclexplode(place.acl) WHERE privilege_type = 'CREATE')
 SELECT heir.rolname INTO creator
-FROM pg_catalog.pg_roles installer, pg_catalog.pg_database, aclexplode(coalesce(
-    (SELECT coalesce(nspacl, acldefault('n', nspowner)) FROM pg_catalog.pg_namespace
-        WHERE nspname = 'leasehold'), datacl, acldefault('d', datdba))), pg_catalog.pg_roles heir
-WHERE installer.rolname = current_user AND isfinite(installer.rolvaliduntil)
-    AND NOT installer.rolsuper AND datname = current_database() AND privilege_type = 'CREATE'
-    AND heir.oid = CASE grantee WHEN 'pg_database_owner'::regrole THEN datdba ELSE grantee END
+FROM may_create JOIN pg_catalog.pg_roles heir ON heir.oid = may_create.id
+    JOIN pg_catalog.pg_roles installer ON installer.rolname = current_user
+WHERE isfinite(installer.rolvaliduntil) AND NOT installer.rolsuper
     AND isfinite(heir.rolvaliduntil) IS NOT TRUE
     AND pg_has_role(heir.oid, 'USAGE') AND pg_has_role(heir.oid, membership)
 ORDER BY heir.rolsuper, heir.rolname LIMIT 1;
@@ -105,7 +111,8 @@ DECLARE
     unread_timeout bigint := current_setting('tcp_user_timeout');
     max_idle_millis bigint;
     is_new boolean;
-    seen bigint; -- the token that makes this one stale
+    forgotten_floor bigint;
+    stale_after bigint; -- the token that makes this one stale, if there is one
 BEGIN
     IF num_nulls(key, token, owner, shared, max_idle) > 0 THEN
         RAISE 'invalid fence: no argument may be null' USING ERRCODE = 'null_value_not_allowed';
@@ -133,22 +140,24 @@ BEGIN
     WHERE CASE WHEN shared
         THEN token > stored.writer OR (token, owner) = (stored.writer, stored.writer_by)
         ELSE token > stored.newest OR (token, owner) = (stored.newest, stored.newest_by) END
-    RETURNING used IS NULL INTO is_new;
+    RETURNING used IS NULL INTO is_new; -- only the update sets `used`
 
     IF NOT FOUND THEN
-        SELECT CASE WHEN shared THEN writer ELSE newest END INTO STRICT seen
+        SELECT CASE WHEN shared THEN writer ELSE newest END INTO STRICT stale_after
         FROM leasehold.fences WHERE name = key;
     ELSIF is_new THEN
-        SELECT last_value INTO seen FROM leasehold.forgotten;
-        IF token > seen THEN
+        SELECT last_value INTO forgotten_floor FROM leasehold.forgotten;
+        IF token > forgotten_floor THEN
             -- A forgotten writer still refuses older readers.
-            UPDATE leasehold.fences SET writer = seen WHERE name = key AND writer < seen;
-            seen := NULL;
+            UPDATE leasehold.fences SET writer = forgotten_floor
+            WHERE name = key AND writer < forgotten_floor;
+        ELSE
+            stale_after := forgotten_floor;
         END IF;
     END IF;
-    IF seen IS NOT NULL THEN
-        RAISE 'stale fence: token % after % was seen, key=`%`', token, seen, key
-            USING ERRCODE = 'LH001', DETAIL = seen;
+    IF stale_after IS NOT NULL THEN
+        RAISE 'stale fence: token % after % was seen, key=`%`', token, stale_after, key
+            USING ERRCODE = 'LH001', DETAIL = stale_after;
     END IF;
 
     -- A holder that pauses in its transaction would keep the row from the next one. While the
@@ -173,7 +182,7 @@ LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     forget_locks CONSTANT int := 1279806540; -- `LHLL` in ASCII
     since timestamptz := clock_timestamp() - unused_for;
-    oldest bigint := date_part('epoch', since) * 1000000;
+    cutoff_token bigint := date_part('epoch', since) * 1000000;
     deleted bigint;
 BEGIN
     IF unused_for < '0' THEN
@@ -181,10 +190,11 @@ BEGIN
             USING ERRCODE = 'invalid_parameter_value';
     END IF;
     PERFORM pg_advisory_xact_lock(forget_locks, 1); -- the sequence must only grow
-    PERFORM setval('leasehold.forgotten', oldest) FROM leasehold.forgotten
-    WHERE last_value < oldest;
+    PERFORM setval('leasehold.forgotten', cutoff_token) FROM leasehold.forgotten
+    WHERE last_value < cutoff_token;
     DELETE FROM leasehold.fences WHERE name IN (
-        SELECT name FROM leasehold.fences WHERE newest <= oldest AND (used IS NULL OR used < since)
+        SELECT name FROM leasehold.fences
+        WHERE newest <= cutoff_token AND (used IS NULL OR used < since)
         FOR UPDATE SKIP LOCKED);
     GET DIAGNOSTICS deleted = ROW_COUNT;
     RETURN deleted;
@@ -193,10 +203,10 @@ END $$;
 -- `pg_dump` fails as a whole at a table that it can't read. So whoever can read all other tables of
 -- the database may read Leasehold's too. In a database without tables, that is its owner, and
 -- whoever will read the new ones. This runs with the rights of its caller, who has just created all
--- objects but the `existing` ones.
+-- objects but the `existing` ones. It first revokes what its grants would expose.
 --
--- Below, `own` are Leasehold's relations, `others` the remaining tables that a dump reads, and
--- `prefix` begins the names of Leasehold's objects in a custom schema.
+-- `own` are Leasehold's relations, `others` the remaining tables that a dump reads, and `prefix`
+-- begins the names of Leasehold's objects in a custom schema.
 CREATE OR REPLACE FUNCTION leasehold.admit_backups(existing oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -221,31 +231,37 @@ DECLARE
         WHERE datname = current_database());
     membership CONSTANT text := CASE WHEN current_setting('server_version_num')::int >= 160000
         THEN 'SET' ELSE 'MEMBER' END;
+    revocation text;
+    relation regclass;
     reader oid; reader_name text; bypasses_rls boolean; can_dump boolean; unreadable oid[];
-    relation regclass; revocation text;
+    gainers oid[]; -- the roles that would gain USAGE on the schema through `reader`
+    exposes_routines boolean; exposes_tables boolean;
 BEGIN
-    -- USAGE on the schema would activate default privileges to write or execute. So new objects
-    -- keep those only for roles that can use the schema, or the objects that it has already.
-    FOR revocation IN WITH granted AS (
-        SELECT oid = ANY (existing) AS is_old, object, grantee, privilege_type
-        FROM (SELECT oid, oid::regclass::text AS object, relowner AS owner, relacl AS acl
-                FROM pg_class WHERE oid = ANY (own)
+    -- 1. USAGE on the schema would activate default privileges to write or execute. So new objects
+    --    keep those only for `users`: the roles with such a privilege on an old object, or, in a
+    --    first installation, with USAGE on the schema.
+    FOR revocation IN
+        WITH objects AS (
+            SELECT oid, oid::regclass::text AS object, relowner AS owner, relacl AS acl
+            FROM pg_class WHERE oid = ANY (own)
             UNION ALL SELECT oid, 'ROUTINE ' || oid::regprocedure, proowner, proacl FROM pg_proc
-                WHERE pronamespace = home AND prosecdef
-                    AND (starts_with(proname, prefix) OR proname = 'fence')) AS part,
-            aclexplode(acl)
-        WHERE privilege_type <> 'SELECT' AND grantee <> owner)
+            WHERE pronamespace = home AND prosecdef
+                AND (starts_with(proname, prefix) OR proname = 'fence')
+        ), granted AS (
+            SELECT oid = ANY (existing) AS is_old, object, grantee, privilege_type
+            FROM objects, aclexplode(acl) WHERE privilege_type <> 'SELECT' AND grantee <> owner
+        ), users AS (
+            SELECT grantee FROM granted WHERE CASE WHEN own && existing THEN is_old
+                ELSE has_schema_privilege(grantee, home, 'USAGE') END)
         SELECT format('REVOKE %s ON %s FROM %s', privilege_type, object,
             CASE grantee WHEN everyone THEN 'PUBLIC' ELSE grantee::regrole::text END)
-        FROM granted WHERE NOT is_old AND NOT CASE WHEN own && existing
-            THEN grantee IN (SELECT grantee FROM granted WHERE is_old)
-            ELSE has_schema_privilege(grantee, home, 'USAGE') END
+        FROM granted WHERE NOT is_old AND grantee NOT IN (SELECT grantee FROM users)
     LOOP
         EXECUTE revocation;
     END LOOP;
 
-    -- Consider PUBLIC, and each role that can connect or has members. A group comes before its
-    -- members, which then get no grant of their own that would keep them from being dropped.
+    -- 2. Consider PUBLIC, and each role that can connect or has members. A group comes before its
+    --    members, which then get no grant of their own that would keep them from being dropped.
     FOR reader, reader_name, bypasses_rls IN
         SELECT everyone, 'PUBLIC', false, -1 AS memberships
         UNION ALL SELECT oid, quote_ident(rolname), rolbypassrls, (SELECT count(*)
@@ -265,40 +281,47 @@ BEGIN
         bypasses_rls := bypasses_rls AND NOT EXISTS (SELECT FROM pg_roles member
             WHERE pg_has_role(member.oid, reader, 'USAGE') AND NOT rolbypassrls
                 AND NOT pg_has_role(member.oid, reader, membership));
-        -- Decide whether the role can dump the rest of the database. Without other tables, go by
-        -- default privileges. Any role can set those for its own tables, so only the database
-        -- owner's and the installer's count.
-        can_dump := others = '{}' AND reader IN (SELECT database_owner
-            UNION SELECT grantee FROM pg_default_acl, aclexplode(defaclacl)
-            WHERE defaclobjtype = 'r' AND grantee <> defaclrole AND (defaclrole = database_owner
-                OR pg_get_userbyid(defaclrole) IN (current_user, session_user))
-            -- A role that will write in some other schema is probably a tenant.
-            GROUP BY 1 HAVING every(privilege_type = 'SELECT') OR bool_or(privilege_type = 'SELECT'
-                AND defaclnamespace IN (0, to_regnamespace('public'))));
-        FOREACH relation IN ARRAY others LOOP
-            SELECT has_schema_privilege(reader, relnamespace, 'USAGE')
-                AND has_table_privilege(reader, oid, 'SELECT')
-                AND (NOT relrowsecurity OR bypasses_rls
-                    OR NOT relforcerowsecurity AND pg_has_role(reader, relowner, 'USAGE'))
-            INTO can_dump FROM pg_class WHERE oid = relation;
-            EXIT WHEN NOT can_dump;
-        END LOOP;
+
+        -- 3. Decide whether the role can dump the rest of the database.
+        IF others = '{}' THEN
+            -- Go by default privileges. Any role can set those for its own tables, so only the
+            -- database owner's and the installer's count.
+            can_dump := reader = database_owner OR reader IN (
+                SELECT grantee FROM pg_default_acl, aclexplode(defaclacl)
+                WHERE defaclobjtype = 'r' AND grantee <> defaclrole AND (defaclrole = database_owner
+                    OR pg_get_userbyid(defaclrole) IN (current_user, session_user))
+                -- A role that will write in some other schema is probably a tenant.
+                GROUP BY grantee HAVING every(privilege_type = 'SELECT')
+                    OR bool_or(privilege_type = 'SELECT'
+                        AND defaclnamespace IN (0, to_regnamespace('public'))));
+        ELSE
+            FOREACH relation IN ARRAY others LOOP
+                SELECT has_schema_privilege(reader, relnamespace, 'USAGE')
+                    AND has_table_privilege(reader, oid, 'SELECT')
+                    AND (NOT relrowsecurity OR bypasses_rls
+                        OR (NOT relforcerowsecurity AND pg_has_role(reader, relowner, 'USAGE')))
+                INTO can_dump FROM pg_class WHERE oid = relation;
+                EXIT WHEN NOT can_dump;
+            END LOOP;
+        END IF;
         CONTINUE WHEN can_dump IS NOT TRUE;
 
+        -- 4. Grant USAGE if that is safe, and then SELECT.
         IF NOT has_schema_privilege(reader, home, 'USAGE') THEN
             -- USAGE activates all other privileges in the schema, also those of the role's members:
             -- those on what was installed earlier, and any on an application's objects.
-            IF NOT has_schema_privilege(home, 'USAGE WITH GRANT OPTION') OR EXISTS (
-                SELECT FROM pg_roles member
-                WHERE (reader = everyone OR pg_has_role(member.oid, reader, 'USAGE'))
-                    AND NOT has_schema_privilege(member.oid, home, 'USAGE')
-                    AND (EXISTS (SELECT FROM pg_proc routine WHERE pronamespace = home
-                            AND (prosecdef OR NOT starts_with(proname, prefix))
-                            AND has_function_privilege(member.oid, routine.oid, 'EXECUTE'))
-                        OR EXISTS (SELECT FROM pg_class part WHERE relnamespace = home
-                            AND has_table_privilege(member.oid, part.oid,
-                                'INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER'
-                                || CASE WHEN part.oid = ANY (own) THEN '' ELSE ', SELECT' END))))
+            gainers := ARRAY(SELECT oid FROM pg_roles
+                WHERE (reader = everyone OR pg_has_role(oid, reader, 'USAGE'))
+                    AND NOT has_schema_privilege(oid, home, 'USAGE'));
+            exposes_routines := EXISTS (SELECT FROM unnest(gainers) AS gainer, pg_proc
+                WHERE pronamespace = home AND (prosecdef OR NOT starts_with(proname, prefix))
+                    AND has_function_privilege(gainer, oid, 'EXECUTE'));
+            exposes_tables := EXISTS (SELECT FROM unnest(gainers) AS gainer, pg_class
+                WHERE relnamespace = home AND has_table_privilege(gainer, oid,
+                    'INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER'
+                    || CASE WHEN oid = ANY (own) THEN '' ELSE ', SELECT' END));
+            IF exposes_routines OR exposes_tables
+                OR NOT has_schema_privilege(home, 'USAGE WITH GRANT OPTION')
             THEN
                 CONTINUE WHEN reader = everyone; -- each role is tried next
                 RAISE WARNING '% can no longer dump this database: it lacks USAGE on the schema %',

@@ -1,9 +1,8 @@
 -- The backend, version 5. The files of this folder, in order, are one `DO` statement that installs,
 -- upgrades or repairs it. Leases, settings and grants stay, and clients go on working meanwhile.
--- Instants are microseconds since 1970 on the server's clock, and durations are microseconds.
 --
 -- This first file opens the statement, switches to the role that owns the installation, and notes
--- what exists already. 13_end.sql uses those notes, and closes the statement.
+-- what exists already. 14_end.sql uses those notes, and closes the statement.
 DO $install$ DECLARE
     this_version CONSTANT int := 5;
     -- The first number of an advisory lock: `LHLN` in ASCII.
@@ -19,18 +18,18 @@ DO $install$ DECLARE
     membership pg_catalog.text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
     owner pg_catalog.name;
     stored_version int;             -- null for a first installation
-    lost_claims boolean;            -- whether the table of leases was dropped
+    lost_claims boolean;            -- whether `claims`, the table of leases, was dropped
     existing pg_catalog.oid[];      -- the relations and routines from before this run
-    relations pg_catalog.oid[];     -- the backend's tables and its sequence
     new_routines pg_catalog.text[]; -- the routines for clients that this run creates
-    routine pg_catalog.text;
+    routine pg_catalog.text;        -- for a loop in 14_end.sql
 -- `EXIT installation` skips the rest of the inner block, and still restores the settings.
 BEGIN <<installation>> BEGIN
 -- One installer of a schema at a time.
 PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leasehold'));
 
--- An existing installation keeps its owner. A new one belongs to the current user, unless that user
--- expires and will be dropped with all that it owns. It then goes to the owner of the fence.
+-- An existing installation keeps its owner, and a new one belongs to the current user. But a
+-- temporary user (`VALID UNTIL`) will be dropped with all that it owns, so the owner of the table
+-- `fences`, from fence.sql, takes its place.
 owner := coalesce(
     (SELECT pg_get_userbyid(proowner) FROM pg_catalog.pg_proc
         WHERE pronamespace = 'leasehold'::regnamespace AND proname = 'apply'),
@@ -58,7 +57,6 @@ IF to_regclass('leasehold.meta') IS NOT NULL THEN
 END IF;
 EXIT installation WHEN stored_version > this_version;
 
--- Note what exists before anything is created.
 existing := ARRAY(SELECT oid FROM pg_class WHERE relnamespace = 'leasehold'::regnamespace
     UNION ALL SELECT oid FROM pg_proc WHERE pronamespace = 'leasehold'::regnamespace);
 lost_claims := stored_version IS NOT NULL AND to_regclass('leasehold.claims') IS NULL;

@@ -1,6 +1,9 @@
 -- Tables and types. Each is created as version 1 had it, and then gets what later versions added.
 -- A new table or column stops a logical subscriber that lacks it, so versions 4 and 5 add neither.
 --
+-- These statements are part of the `DO` block that 00_begin.sql opens. Instants (since 1970) and
+-- durations are in microseconds, except for `unswept` and the `_by_end` indexes, in seconds.
+--
 -- A *claim* is one request on one key: a lease, a waiter, or the tombstone of either. The *sweep*
 -- is the periodic deletion of old rows. A *quarantine* refuses all new leases after a failover.
 
@@ -12,7 +15,7 @@ IF to_regclass('leasehold.meta') IS NULL THEN
         oldest_client int NOT NULL DEFAULT 1,    -- clients made for an older version are refused
         failover_wait interval NOT NULL DEFAULT '30s'
             CHECK (failover_wait BETWEEN '0' AND '30 days'),
-        timeline      text,                      -- what detects a failover; see `history`
+        timeline      text,                      -- the server's identity and past; see `history`
         closed_until  bigint NOT NULL DEFAULT 0, -- the end of the quarantine
         floor         bigint NOT NULL DEFAULT 0, -- no deleted claim had a greater token
         swept         bigint NOT NULL DEFAULT 0  -- the time of the last complete sweep
@@ -49,19 +52,21 @@ IF to_regtype('leasehold.state') IS NULL THEN
 END IF;
 
 -- A claim is *open* until it ends. It then stays as a tombstone, which keeps later tokens above its
--- own, and refuses a delayed request with its id.
+-- own, and refuses a delayed request with its id. Three columns have special values:
+-- - `token` is 0 in the tombstone for a release of an unknown id.
+-- - `ttl` is 0 once the claim has expired or was revoked. Its id may then be used again.
+-- - `lim` is 0 for an exclusive claim, and null for a reader, which has no limit.
 IF to_regclass('leasehold.claims') IS NULL THEN
     CREATE TABLE leasehold.claims (
         id      uuid,
-        token   bigint NOT NULL, -- drawn on arrival, so it is also the place in the queue; 0 in
-                                 -- the tombstone for a release of an unknown id
+        token   bigint NOT NULL, -- drawn on arrival, so it is also the place in the queue
         low     bigint NOT NULL, -- see the column `older` below
         ends    bigint NOT NULL, -- the end of the wait, offer, lease, minimum hold or tombstone
         since   bigint,          -- the start of the wait or the lease
-        ttl     bigint,          -- 0 marks a claim that expired or was revoked, whose id is free
+        ttl     bigint,          -- the requested length of the lease
         hold    bigint,          -- the minimum hold; see `expiry`
         permits bigint,
-        lim     bigint,          -- the limit of permits; 0: exclusive; null: no limit
+        lim     bigint,          -- the most permits that the key's leases may have together
         state   leasehold.state,
         open    boolean NOT NULL,
         key     text COLLATE "C",
@@ -75,9 +80,7 @@ END IF;
 IF NOT EXISTS (SELECT FROM pg_catalog.pg_attribute
     WHERE attrelid = 'leasehold.claims'::regclass AND attname = 'older')
 THEN
-    -- `low` and `older` are a hint for scans. Every open claim of the key has a token that is at
-    -- least `low`, or is listed in `older`. That stays true, since tokens only grow. Scans thus
-    -- skip the dead rows that a long transaction keeps from being vacuumed.
+    -- With `low`, the scan hint that 03_queue.sql explains.
     ALTER TABLE leasehold.claims ADD older bigint[];
 END IF;
 IF to_regclass('leasehold.claims_pkey') IS NULL THEN
@@ -87,7 +90,7 @@ END IF;
 IF to_regclass('leasehold.claims_by_key') IS NULL THEN
     CREATE INDEX claims_by_key ON leasehold.claims (key, open, token) WHERE token > 0;
 END IF;
--- The next two indexes are for the sweep, and written so that no other query can use them.
+-- The next two indexes, for the sweep, are written so that no other query can use them.
 IF to_regclass('leasehold.claims_by_end') IS NULL THEN
     CREATE INDEX claims_by_end ON leasehold.claims ((ends / 1000000));
 END IF;
@@ -110,7 +113,8 @@ IF to_regclass('leasehold.clients_by_end') IS NULL THEN
     CREATE INDEX clients_by_end ON leasehold.clients ((until / 1000000));
 END IF;
 
--- The function `flush` writes to this sequence. It is public, so that adding it breaks no dump.
+-- The function `flush` sets this sequence to force a write to the WAL. Everyone may read it, so
+-- that existing backup users can still dump the database.
 IF to_regclass('leasehold.flushes') IS NULL THEN
     CREATE SEQUENCE leasehold.flushes;
     GRANT SELECT ON SEQUENCE leasehold.flushes TO PUBLIC;
@@ -124,25 +128,16 @@ IF to_regtype('leasehold.op') IS NULL THEN
     );
 END IF;
 
--- The result of an operation: its answer, whether it must survive a crash, and messages to clients.
+-- An operation's answer, whether it must survive a crash, and its messages to clients.
 IF to_regtype('leasehold.result') IS NULL THEN
     CREATE TYPE leasehold.result AS (answer json, durable boolean, messages text[]);
 END IF;
 
--- The head of a key's queue, as `advance` finds it: the leases, and the first blocked waiter.
+-- The result of `advance`. 03_queue.sql describes the fields.
 IF to_regtype('leasehold.head') IS NULL THEN
     CREATE TYPE leasehold.head AS (
-        used bigint,     -- the permits of all leases; null if there is no lease
-        lim bigint,      -- the lowest limit among the leases
-        soonest bigint,  -- the time until the first lease ends
-        holders text[],  -- the holders of the first five leases
-        waits boolean,   -- whether a waiter is blocked
-        last bigint,     -- the last token that was read, which is that of any blocked waiter
-        closed bigint,   -- no closed or deleted claim has a greater token
-        low bigint,      -- the scan hint for a new claim, with `older`
-        older bigint[],
-        messages text[], -- wake the waiters that have just got an offer
-        reminders text[] -- wake the calling client's waiters that had an offer before
+        used bigint, lim bigint, soonest bigint, holders text[], waits boolean, last bigint,
+        closed bigint, low bigint, older bigint[], messages text[], reminders text[]
     );
 END IF;
 

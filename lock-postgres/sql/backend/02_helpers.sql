@@ -1,4 +1,4 @@
--- Constants and small functions that all operations share.
+-- Constants and small functions that all operations share. Times are in microseconds.
 --
 -- Parameters can't be renamed, since that would drop their functions under running calls. These
 -- names have the same meaning in all operations:
@@ -8,8 +8,8 @@
 --   o, r        an operation, and its result
 --   c           a claim, which is a row of `claims`: one request on one key
 --   quarantine  for how much longer nothing may be granted after a failover; usually 0
---   floor       `meta.floor` as of any earlier time, or null; passing it saves a query
---   present     a client that is known to be alive, or null; passing it saves a query
+--   floor       `meta.floor`, which no deleted claim's token exceeds, as last read; or null
+--   present     the calling client, if its ticket was just checked (see `has_ticket`), or null
 
 CREATE OR REPLACE FUNCTION leasehold.clock() RETURNS bigint LANGUAGE sql AS
 $$ SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint $$;
@@ -37,13 +37,14 @@ LANGUAGE sql IMMUTABLE AS $$ SELECT used IS NULL OR lim IS NULL OR used + permit
 
 -- When a lease or an offer expires. A longer minimum hold keeps the claim open beyond that: `ends`
 -- is then the end of the hold, and `ttl` says how long after `since` the lease itself expires.
+-- The `WHEN` detects that case; a null `hold` never matches.
 CREATE OR REPLACE FUNCTION leasehold.expiry(c leasehold.claims) RETURNS bigint
 LANGUAGE sql IMMUTABLE AS $$
     SELECT CASE WHEN c.ends = c.since + c.hold THEN least(c.ends, c.since + c.ttl) ELSE c.ends END
 $$;
 
--- The message that tells a waiter to ask again. Any user can listen to it, so it has only the
--- beginning of the lease id.
+-- Formats the message that tells a waiter to ask again. Any user can listen to it, so it has only
+-- the beginning of the lease id.
 CREATE OR REPLACE FUNCTION leasehold.wake(client text, id uuid) RETURNS text LANGUAGE sql STABLE AS
 $$ SELECT client || ' wake ' || left(id::text, 8) $$;
 

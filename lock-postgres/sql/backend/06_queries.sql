@@ -1,7 +1,8 @@
--- The read-only operations: `inspect`, `summary` and `list`.
+-- The read-only operations: `inspect`, `summary`, `list` and `health`.
 --
 -- `c` is a claim (a lease or a waiter), `k` a key, `o` an operation, and `t` the current time.
 -- 01_tables.sql explains the columns of `claims`. In `lim`, 0 means exclusive, and null no limit.
+-- The condition `token > 0` only selects the partial index `claims_by_key`.
 
 -- A claim as JSON. A lease that has expired during its minimum hold is shown as released.
 CREATE OR REPLACE FUNCTION leasehold.show(c leasehold.claims, t bigint) RETURNS json
@@ -25,29 +26,30 @@ END $$;
 -- The exclusive lease of a key, or the permits and the limit of its shared leases.
 CREATE OR REPLACE FUNCTION leasehold.summary(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    located record := leasehold.locate(k);
-    exclusive json;
-    used numeric;          -- the permits of the shared leases
-    limit_in_use bigint;   -- the greatest limit among the leases
-    greatest_limit bigint; -- the same, including the waiters
+    hint record := leasehold.locate(k); -- where the scan for the key's open claims starts
+    totals record;
+    waiters_limit bigint;
 BEGIN
-    SELECT json_agg(leasehold.show(claim, t)) FILTER (WHERE state <> 'waiting' AND lim = 0),
-        sum(permits) FILTER (WHERE state <> 'waiting' AND lim IS DISTINCT FROM 0),
-        max(lim) FILTER (WHERE state <> 'waiting' AND lim > 0), max(lim)
-    INTO exclusive, used, limit_in_use, greatest_limit
-    FROM leasehold.open_claims(k, located.low, located.older) AS claim
-    WHERE (state <> 'waiting' OR lim > 0) AND ends > t;
+    SELECT json_agg(leasehold.show(claim, t)) FILTER (WHERE is_lease AND is_exclusive) AS exclusive,
+        sum(permits) FILTER (WHERE is_lease AND NOT is_exclusive) AS shared_permits,
+        max(lim) FILTER (WHERE is_lease AND has_limit) AS leases_limit,
+        max(lim) AS greatest_limit
+    INTO totals
+    FROM leasehold.open_claims(k, hint.low, hint.older) AS claim,
+        LATERAL (SELECT state <> 'waiting' AS is_lease, lim IS NOT DISTINCT FROM 0 AS is_exclusive,
+            lim > 0 AS has_limit) AS kind
+    WHERE (is_lease OR has_limit) AND ends > t;
 
     -- A waiter's greater limit counts only if its client still polls. That takes another lookup,
     -- which is skipped in the usual case that all limits are equal.
-    IF greatest_limit > coalesce(limit_in_use, 0) THEN
-        limit_in_use := coalesce((
-            SELECT lim FROM leasehold.open_claims(k, located.low, located.older)
-            WHERE lim > coalesce(limit_in_use, 0) AND ends > t AND leasehold.has_ticket(client, t)
-            LIMIT 1), limit_in_use);
+    IF totals.greatest_limit > coalesce(totals.leases_limit, 0) THEN
+        SELECT lim INTO waiters_limit FROM leasehold.open_claims(k, hint.low, hint.older)
+        WHERE lim > coalesce(totals.leases_limit, 0) AND ends > t
+            AND leasehold.has_ticket(client, t)
+        LIMIT 1;
     END IF;
-    RETURN json_build_object('summary',
-        json_build_object('exclusive', exclusive, 'permits', used, 'lim', limit_in_use));
+    RETURN json_build_object('summary', json_build_object('exclusive', totals.exclusive,
+        'permits', totals.shared_permits, 'lim', coalesce(waiters_limit, totals.leases_limit)));
 END $$;
 
 -- The first `o.page` keys in use that begin with `o.prefix` and sort after `o.after`, each with its
@@ -66,5 +68,20 @@ BEGIN
                 AND open AND token > 0 AND ends > t
                 AND (state <> 'waiting' OR leasehold.has_ticket(client, t))
             ORDER BY key LIMIT o.page) AS page);
+END $$;
+
+-- The response to a health check. `with_cause` is ignored, but `apply` of version 4 still passes it
+-- during an upgrade.
+CREATE OR REPLACE FUNCTION leasehold.health(now bigint, quarantine bigint, with_cause boolean)
+RETURNS json LANGUAGE plpgsql AS $$
+DECLARE loss record;
+BEGIN
+    SELECT * INTO loss FROM leasehold.last_loss();
+    IF loss.cause IS NOT NULL THEN
+        RETURN json_build_object('failover', json_build_object('quarantine', quarantine,
+            'cause', loss.cause, 'elapsed', greatest(now - loss.began, 0),
+            'max_ttl_wait', leasehold.max_ttl_wait()));
+    END IF;
+    RETURN json_build_object('quarantine', quarantine);
 END $$;
 

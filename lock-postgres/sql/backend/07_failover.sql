@@ -1,18 +1,21 @@
 -- Detects that the server may have lost leases, in a failover or a restore.
 --
--- Each batch compares the server's `origin` with the one in `meta.timeline`, which is cheap. If
--- they differ, `begin_quarantine` in the next file collects facts about the server, and asks
--- `cause_of_loss` whether they show a loss or only a harmless restart.
+-- The column `meta.timeline` has the *stored history*: an `origin`, followed by a JSON object (see
+-- `history`). Before version 4, it had only the WAL timeline.
+--
+-- Each batch compares the server's `origin` with the stored one, which is cheap. If they differ,
+-- `begin_quarantine` in the next file collects facts about the server, and asks `cause_of_loss`
+-- whether they show a loss or only a harmless restart.
 
 -- The server's start time and the OID of `claims`. No lease can be lost while both stay the same.
+-- The last space keeps `starts_with` from matching a longer OID.
 CREATE OR REPLACE FUNCTION leasehold.origin() RETURNS text LANGUAGE sql STABLE AS $$
     SELECT (date_part('epoch', pg_postmaster_start_time()) * 1000000)::bigint::text
         || ' ' || 'leasehold.claims'::regclass::oid::text || ' '
 $$;
 
--- Parses the column `meta.timeline`. Before version 4, that had only the WAL timeline. Now it has
--- the `origin` that was checked last, followed by a JSON object with these fields:
--- - `timeline`, `system` and `claims` identify the data, and are null if the server hides them;
+-- The JSON object of a stored history, also if that is a bare WAL timeline. Its fields:
+-- - `timeline` (of the WAL), `system` and `claims` identify the data, and are null if hidden;
 -- - `had_standby` is set once a standby has followed this system;
 -- - `cause`, `began` and `swept` describe the last quarantine, and the last sweep before it;
 -- - `pending` is the cause of a quarantine that the next call must begin.
@@ -20,7 +23,8 @@ CREATE OR REPLACE FUNCTION leasehold.history(stored text) RETURNS jsonb LANGUAGE
     SELECT coalesce(substring(stored FROM '[{].*')::jsonb, jsonb_build_object('timeline', stored))
 $$;
 
--- A fact about the server, or null if a hosted service refuses to show it.
+-- Looks up one fact about the server. Null means that the fact is not set, or that a hosted service
+-- refuses to show it. The queries share the handler for that.
 CREATE OR REPLACE FUNCTION leasehold.unless_hidden(fact text, OUT value text)
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -82,6 +86,7 @@ BEGIN
     IF leasehold.sees_standby() THEN
         UPDATE leasehold.meta SET timeline = leasehold.origin()
             || (leasehold.history(timeline) || '{"had_standby": true}')::text
+        -- `swept` is the primary key. The subquery is there for `SKIP LOCKED`.
         WHERE swept = (SELECT swept FROM leasehold.meta
             WHERE swept = settings.swept AND starts_with(timeline, leasehold.origin())
             FOR UPDATE SKIP LOCKED);

@@ -5,7 +5,8 @@
 -- 3. Afterwards, `wait_out_ttl` still refuses each request until its own TTL has passed, up to
 --    `max_ttl_wait`. Holders of longer leases are told to stop by then, in `confirmation_limit`.
 --
--- The parameter `quarantine` is the time that is left of step 1.
+-- The parameter `quarantine` is the time that is left of step 1. The column `meta.timeline` has the
+-- *stored history*: the server's `origin`, and then a JSON object. 07_failover.sql explains both.
 
 -- The longest time after a loss for which `wait_out_ttl` refuses a request.
 CREATE OR REPLACE FUNCTION leasehold.max_ttl_wait() RETURNS bigint LANGUAGE sql IMMUTABLE AS
@@ -13,9 +14,8 @@ $$ SELECT leasehold.micros('5 minutes') $$;
 
 -- For how long a holder may rely on a grant or a renewal: no longer than a promoted standby would
 -- wait for a lost lease. Null if there has been no standby, or if quarantines are turned off.
--- `stored` is `meta.timeline`.
 --
--- This also looks for a new standby, since that could miss the very batch that asks.
+-- `stored` is the stored history. A new standby counts too, since it could miss this very batch.
 CREATE OR REPLACE FUNCTION leasehold.confirmation_limit(stored text, failover_wait bigint)
 RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
@@ -27,16 +27,18 @@ BEGIN
 END $$;
 
 -- Checks a changed `origin`, stores the new one, and begins a quarantine if leases may be lost.
--- `old_timeline` is the `meta.timeline` that the caller has read.
+-- `old_timeline` is the stored history that the caller has read.
 CREATE OR REPLACE FUNCTION leasehold.begin_quarantine(old_timeline text) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
     token_jump CONSTANT bigint := leasehold.micros('1 minute');
     settings leasehold.meta;
-    known jsonb;   -- the stored `history`
-    present jsonb; -- the fields of that history as they are now
+    known jsonb;    -- the JSON object of the stored history
+    observed jsonb; -- its fields as they are now
     cause text;
-    began bigint;  -- the start of the quarantine; null if there is none
+    is_true_failover boolean;
+    began bigint;   -- the start of the quarantine; null if there is none
+    last_safe_sweep bigint; -- the last sweep that certainly precedes the loss, or 0
 BEGIN
     -- During an upgrade, `apply` of an earlier version calls this although nothing has changed.
     IF starts_with(old_timeline, leasehold.origin()) THEN RETURN; END IF;
@@ -47,30 +49,40 @@ BEGIN
     IF starts_with(settings.timeline, leasehold.origin()) THEN RETURN; END IF;
 
     known := leasehold.history(settings.timeline);
-    present := jsonb_build_object(
+    observed := jsonb_build_object(
         'timeline', leasehold.unless_hidden('timeline'),
         'system', leasehold.unless_hidden('system'),
         'claims', 'leasehold.claims'::regclass::oid);
-    cause := leasehold.cause_of_loss(known, present);
+    cause := leasehold.cause_of_loss(known, observed);
     -- The standby of another cluster says nothing about this one.
-    IF known ->> 'system' <> present ->> 'system' THEN known := known - 'had_standby'; END IF;
+    IF known ->> 'system' <> observed ->> 'system' THEN known := known - 'had_standby'; END IF;
 
     IF cause IS NOT NULL AND settings.failover_wait > '0' THEN
-        -- After a failover, the time since this server became the primary counts as waited. A copy
-        -- may have run beside the old server, so its time does not count. A promoted server is a
-        -- copy if it had a recovery target, or has streamed from no primary.
-        began := leasehold.clock() - CASE WHEN cause = 'recovery'
-                OR cause = 'promotion' AND leasehold.unless_hidden('received') IS NOT NULL
-                    AND leasehold.unless_hidden('target') IS NULL
-            THEN leasehold.micros(leasehold.primary_for()) ELSE 0 END;
-        -- `swept` is the last sweep that is known to precede the loss; see `restore_hold`.
-        present := present || jsonb_build_object('cause', cause, 'began', began, 'swept', CASE
-            WHEN known ->> 'pending' IS NOT NULL THEN 0 -- the claims were replaced since
-            WHEN settings.closed_until > began THEN coalesce((known ->> 'swept')::bigint, 0)
-            ELSE settings.swept END);
+        -- A promoted server that has streamed from no primary, or had a recovery target, is a
+        -- copy, which may have run beside the old server.
+        IF cause = 'promotion' THEN
+            is_true_failover := leasehold.unless_hidden('received') IS NOT NULL
+                AND leasehold.unless_hidden('target') IS NULL;
+        ELSE
+            is_true_failover := cause = 'recovery';
+        END IF;
+        began := leasehold.clock();
+        IF is_true_failover THEN -- the time since this server became the primary counts as waited
+            began := began - leasehold.micros(leasehold.primary_for());
+        END IF;
+
+        IF known ->> 'pending' IS NOT NULL THEN -- the claims were replaced after all sweeps
+            last_safe_sweep := 0;
+        ELSIF settings.closed_until > began THEN -- the previous quarantine had not ended
+            last_safe_sweep := coalesce((known ->> 'swept')::bigint, 0);
+        ELSE
+            last_safe_sweep := settings.swept;
+        END IF;
+        observed := observed
+            || jsonb_build_object('cause', cause, 'began', began, 'swept', last_safe_sweep);
     END IF;
     UPDATE leasehold.meta
-    SET timeline = leasehold.origin() || ((known - 'pending') || present)::text,
+    SET timeline = leasehold.origin() || ((known - 'pending') || observed)::text,
         closed_until = greatest(closed_until, began + leasehold.micros(failover_wait));
 
     -- Tokens jump ahead, in case this server's clock is behind that of the old one. Waiters must
@@ -100,6 +112,7 @@ $$;
 CREATE OR REPLACE FUNCTION leasehold.wait_out_ttl(request leasehold.op, now bigint,
     quarantine bigint, present text, OUT result leasehold.result) LANGUAGE plpgsql AS $$
 DECLARE
+    calling_client ALIAS FOR present;
     wait bigint := least(request.ttl, leasehold.max_ttl_wait());
     remaining bigint := (leasehold.last_loss()).began + wait - now;
     head leasehold.head;
@@ -108,7 +121,7 @@ BEGIN
         WHERE id = request.id AND key = request.keys[1] AND open AND ends > now)
     THEN
         -- The request may be a poll on behalf of its client's waiters with shorter TTLs.
-        head := leasehold.advance(request.keys[1], now, quarantine, NULL, present);
+        head := leasehold.advance(request.keys[1], now, quarantine, present => calling_client);
         result.messages := head.messages || head.reminders;
         result.answer := json_build_object('held', json_build_object(
             'reason', 'quarantine', 'kept', true, 'retry_after', remaining));
@@ -125,41 +138,28 @@ DECLARE
     own_key text := request.keys[1];
     found_state leasehold.state;
     is_lost boolean;
+    min_token bigint;
     head leasehold.head;
 BEGIN
     SELECT state INTO found_state FROM leasehold.claims WHERE id = request.id AND key = own_key;
-    is_lost := quarantine > 0 AND CASE
+    is_lost := quarantine > 0 AND coalesce(CASE
         -- If this server has replicated a later sweep, it had the claim too. A claim that is
         -- missing then was revoked and deleted, rather than lost.
         WHEN found_state IS NULL
             THEN stored_at > (leasehold.last_loss()).swept - leasehold.sweep_margin()
         WHEN found_state = 'held' THEN is_released
-        ELSE found_state <> 'released' END;
-    result := (json_build_object('done', is_lost IS TRUE), is_lost, NULL::text[]);
-    IF is_lost IS NOT TRUE THEN RETURN; END IF;
+        ELSE found_state <> 'released' END, false);
+    result.answer := json_build_object('done', is_lost);
+    result.durable := is_lost;
+    IF NOT is_lost THEN RETURN; END IF;
 
     -- The hold gets a new token, and must come before all waiters. So those must queue again.
     UPDATE leasehold.claims SET open = false, ttl = 0, ends = now
     WHERE key = own_key AND open AND token > 0 AND (state = 'waiting' OR id = request.id);
     head := leasehold.advance(own_key, now, quarantine);
-    PERFORM leasehold.claim(request, now, greatest(now, head.closed + 1, head.last + 1), head.low,
-        head.older, false);
+    min_token := greatest(now, head.closed + 1, head.last + 1);
+    PERFORM leasehold.claim(request, now, min_token, head.low, head.older, waits => false);
     UPDATE leasehold.claims SET state = 'released', ends = now + hold
     WHERE id = request.id AND key = own_key;
-END $$;
-
--- The response to a health check. `with_cause` is ignored, but `apply` of version 4 still passes it
--- during an upgrade.
-CREATE OR REPLACE FUNCTION leasehold.health(now bigint, quarantine bigint, with_cause boolean)
-RETURNS json LANGUAGE plpgsql AS $$
-DECLARE loss record;
-BEGIN
-    SELECT * INTO loss FROM leasehold.last_loss();
-    IF loss.cause IS NOT NULL THEN
-        RETURN json_build_object('failover', json_build_object('quarantine', quarantine,
-            'cause', loss.cause, 'elapsed', greatest(now - loss.began, 0),
-            'max_ttl_wait', leasehold.max_ttl_wait()));
-    END IF;
-    RETURN json_build_object('quarantine', quarantine);
 END $$;
 

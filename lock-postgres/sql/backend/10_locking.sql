@@ -1,17 +1,19 @@
 -- The functions with which `apply` waits: for the lock on a key, for the locks on its rows, and for
 -- a durable commit. Operations on a key are serialized by an advisory lock on the key's hash.
 
--- The first number of the advisory locks on keys: `LHLM` in ASCII.
+-- The class (first number) of the advisory locks on keys: `LHLM` in ASCII.
 CREATE OR REPLACE FUNCTION leasehold.key_locks() RETURNS int LANGUAGE sql IMMUTABLE AS
 $$ SELECT 1279806541 $$;
 
--- Waits for the lock on the key `k`, and returns whether it got that lock by the time `give_up`. If
--- `give_up` is null, it waits for a second and then raises the error.
+-- Waits for the lock on the key `k`, for at most a second.
+-- - With a deadline `give_up`, it waits no longer than that, and returns whether it got the lock.
+-- - With null, it raises `lock_not_available` instead of returning false.
 CREATE OR REPLACE FUNCTION leasehold.wait_for_key(k text, give_up timestamptz) RETURNS boolean
 LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
     max_millis CONSTANT int := 1000;
-    millis int := ceil(date_part('epoch', give_up - clock_timestamp()) * 1000);
+    millis int := CASE WHEN give_up IS NULL THEN max_millis
+        ELSE ceil(date_part('epoch', give_up - clock_timestamp()) * 1000) END;
 BEGIN
     IF millis <= 0 THEN RETURN false; END IF;
     PERFORM set_config('lock_timeout', least(millis, max_millis)::text, true);
@@ -23,28 +25,34 @@ EXCEPTION WHEN lock_not_available THEN
 END $$;
 
 -- Locks the rows that these operations can change: the open claims of their keys, and the claims of
--- their ids. Returns the keys with a row that `SKIP LOCKED` misses, since another transaction
--- has locked it. `OFFSET 0` keeps the planner from flattening the subquery.
+-- their ids. Returns the *busy* keys, of which another transaction has locked such a row.
+--
+-- `token > 0` selects the partial index `claims_by_key`, and `OFFSET 0` keeps the planner from
+-- flattening the subquery.
 CREATE OR REPLACE FUNCTION leasehold.lock_rows(ops jsonb) RETURNS text[] LANGUAGE sql AS $$
-    SELECT array_agg(each_key)
-    FROM (SELECT each_key, array_agg((op ->> 'id')::uuid) AS ids
+    WITH asked AS (
+        SELECT each_key, array_agg((op ->> 'id')::uuid) AS ids
         FROM jsonb_array_elements(ops) AS op, jsonb_array_elements_text(op -> 'keys') AS each_key
-        GROUP BY each_key) AS asked
+        GROUP BY each_key)
+    SELECT array_agg(each_key) AS busy_keys FROM asked
     WHERE EXISTS (
-        SELECT FROM (SELECT id FROM leasehold.claims WHERE key = each_key AND open AND token > 0
-            UNION SELECT id FROM leasehold.claims
-            WHERE id = ANY (ids) AND key = each_key OFFSET 0) AS claim
+        SELECT FROM (
+            SELECT id FROM leasehold.claims WHERE key = each_key AND open AND token > 0
+            UNION SELECT id FROM leasehold.claims WHERE id = ANY (ids) AND key = each_key
+            OFFSET 0) AS wanted
+        -- This locks the wanted row, and finds nothing if another transaction has that lock.
         WHERE NOT EXISTS (SELECT FROM leasehold.claims
-            WHERE id = claim.id AND key = each_key FOR UPDATE SKIP LOCKED))
+            WHERE id = wanted.id AND key = each_key FOR UPDATE SKIP LOCKED))
 $$;
 
 -- Makes the current transaction's commit wait for the disk and the standbys. A commit does that
--- only after a write to the WAL, so this sets a sequence, which leaves no dead row. The result has
--- no meaning.
+-- only after a write to the WAL, so this sets a sequence, which leaves no dead row. It always
+-- returns true.
 --
 -- While a synchronous standby is down, such a commit hangs even after its client has gone. To keep
 -- those sessions from piling up, one commit holds an advisory lock, and stores its start time in
--- the sequence. Once that is longer ago than any client waits, further calls time out at the lock.
+-- the sequence. After 30 seconds, which is longer than any client waits, further calls wait for
+-- that lock, and fail at the `lock_timeout` that `apply` has set.
 CREATE OR REPLACE FUNCTION leasehold.flush() RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE flush_locks CONSTANT int := 1279806543; -- `LHLO` in ASCII
 BEGIN

@@ -1,10 +1,10 @@
 -- `apply` runs a batch of operations in one transaction, with the rights of the schema's owner. It
--- locks their keys (step 1), checks for a failover (2), runs uncontended acquires and releases
--- inline (3), and passes all other operations to their functions (4). It then reports on the server
--- (5), and decides whether the commit must be durable (6).
+-- locks their keys, checks for a failover, runs uncontended acquires and releases inline, and
+-- passes the rest to their functions. It is not split, since calls would slow every lock.
 --
--- 01_tables.sql explains the columns of `claims`. Two idioms steer the planner: `token > 0` selects
--- the partial index `claims_by_key`, and `OFFSET 0` keeps a subquery from becoming a join.
+-- 01_tables.sql explains the columns of `claims`, and 03_queue.sql the scan hint in `low` and
+-- `older`. Two idioms steer the planner: `token > 0` selects the partial index `claims_by_key`, and
+-- `OFFSET 0` keeps a subquery from becoming a join.
 
 -- `batch` is one of these:
 -- - An object with the array `ops`. `run` adds the field `again` to retry after a lock conflict.
@@ -22,22 +22,29 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
 SET plan_cache_mode = force_generic_plan SET lock_timeout = '1s' AS $$
 DECLARE
-    ops jsonb := batch;
-    op_count int;
-    give_up timestamptz;  -- the end of the wait for keys; null for a sweep
-    is_retry boolean := ops -> 'again' IS NOT NULL;
-    asks_limit boolean := ops -> 'asks_limit' IS NOT NULL;
+    envelope jsonb := batch;
+    is_sweep boolean := jsonb_typeof(envelope) = 'array';
+    is_retry boolean := envelope -> 'again' IS NOT NULL;
+    asks_limit boolean := envelope -> 'asks_limit' IS NOT NULL;
+    ops jsonb;
+    ignored boolean;      -- an assignment to this is cheaper than `PERFORM`
+
+    give_up timestamptz;  -- the end of the wait for keys, which a sweep does not have
     lone jsonb;           -- the batch's only operation, if that has at most one key
     lone_key text;        -- that key
     keys text[];          -- for any other batch, the first key of each operation
     repeated text[];      -- the keys that more than one operation uses
     busy text[];          -- the keys that could not be locked
-    is_followed boolean;  -- whether an open claim is behind the released lease
-    durable boolean;      -- whether the commit must survive a crash
-    timeline text; closed_until bigint; floor bigint; -- the columns of `meta`
-    ticketed_client text; -- the client whose ticket was last checked
+
+    stored_history text;  -- begins with the server's `origin` as of the last check
+    closed_until bigint;  -- the end of the last quarantine
+    known_floor bigint;   -- no deleted claim had a greater token
+
+    durable boolean;      -- true once the commit must survive a crash
     op_number int;
     claim_token bigint;   -- the token of the claim that a fast path has written
+    is_followed boolean;  -- whether an open claim is behind the released lease
+    ticketed_client text; -- the client whose ticket was last checked
     operation leasehold.op;
     result leasehold.result;
 BEGIN
@@ -46,8 +53,8 @@ BEGIN
     IF current_setting('client_min_messages') = 'error' THEN
         SET LOCAL client_min_messages = warning;
     END IF;
-    IF ops IS NULL THEN
-        durable := leasehold.flush();
+    IF envelope IS NULL THEN
+        ignored := leasehold.flush();
         RETURN;
     END IF;
 
@@ -60,12 +67,13 @@ BEGIN
         LOCK ONLY leasehold.meta, ONLY leasehold.claims, ONLY leasehold.clients
         IN ROW EXCLUSIVE MODE;
     END IF;
-    IF jsonb_typeof(ops) = 'object' THEN
-        ops := ops -> 'ops';
+    IF is_sweep THEN
+        ops := envelope;
+    ELSE
+        ops := envelope -> 'ops';
         give_up := clock_timestamp() + '100ms';
     END IF;
-    op_count := jsonb_array_length(ops);
-    IF op_count = 1 AND ops #> '{0,keys,1}' IS NULL THEN -- one operation, with no second key
+    IF jsonb_array_length(ops) = 1 AND ops #> '{0,keys,1}' IS NULL THEN -- with at most one key
         lone := ops -> 0;
         lone_key := lone #>> '{keys,0}';
         IF NOT pg_try_advisory_xact_lock(leasehold.key_locks(), hashtext(lone_key)) THEN
@@ -87,7 +95,7 @@ BEGIN
     -- A retry locks its rows in advance. A first attempt fails quickly at a locked row.
     IF is_retry THEN
         busy := busy || leasehold.lock_rows(ops);
-    ELSIF give_up IS NOT NULL THEN
+    ELSIF NOT is_sweep THEN
         SET LOCAL lock_timeout = '10ms';
     END IF;
     -- Replace each operation on a busy key with one that only responds `busy`.
@@ -98,16 +106,16 @@ BEGIN
             FROM jsonb_array_elements(ops) AS op));
     END IF;
 
-    -- 2. Check for a failover, and only then read the clock. `meta` has one row, which the order
-    --    finds by its index. Leases may be lost if `timeline` begins with another `origin`.
-    SELECT meta.timeline, meta.closed_until, meta.floor,
-        leasehold.micros(meta.failover_wait)
-    INTO STRICT timeline, closed_until, floor, failover_wait
+    -- 2. Check for a failover, and only then read the clock. Leases may be lost if the server's
+    --    `origin` has changed. `meta` has one row; the `ORDER BY` makes the query use its index.
+    SELECT meta.timeline, meta.closed_until, meta.floor, leasehold.micros(meta.failover_wait)
+    INTO STRICT stored_history, closed_until, known_floor, failover_wait
     FROM leasehold.meta AS meta ORDER BY swept DESC LIMIT 1;
-    IF starts_with(timeline, leasehold.origin()) IS NOT TRUE THEN
-        PERFORM leasehold.begin_quarantine(timeline);
-        SELECT max(meta.timeline), max(meta.closed_until), true INTO timeline, closed_until, durable
+    IF starts_with(stored_history, leasehold.origin()) IS NOT TRUE THEN
+        PERFORM leasehold.begin_quarantine(stored_history);
+        SELECT max(meta.timeline), max(meta.closed_until) INTO stored_history, closed_until
         FROM leasehold.meta AS meta;
+        durable := true;
     END IF;
     now := leasehold.clock();
     quarantine := greatest(closed_until - now, 0);
@@ -117,9 +125,10 @@ BEGIN
     --
     -- 3a. A lone acquire.
     IF lone ->> 'op' = 'acquire' THEN
-        -- The columns are id, token, low, ends, since, ttl, hold, permits, lim, state, open, key,
-        -- holder and client. `closed` is the key's newest closed claim.
-        INSERT INTO leasehold.claims
+        -- `closed` is the key's newest closed claim. A sweep may have deleted that since step 2, so
+        -- the floor is read again.
+        INSERT INTO leasehold.claims (id, token, low, ends, since, ttl, hold, permits,
+            lim, state, open, key, holder, client)
         SELECT (lone ->> 'id')::uuid, greatest(now, closed.token + 1, latest.floor + 1),
             greatest(now, closed.token + 1),
             now + greatest((lone -> 'ttl')::bigint, (lone ->> 'hold')::bigint), now,
@@ -127,7 +136,7 @@ BEGIN
             (lone ->> 'lim')::bigint, 'held', true, lone_key, lone ->> 'holder', lone ->> 'client'
         FROM (SELECT meta.floor FROM leasehold.meta AS meta ORDER BY swept DESC LIMIT 1) AS latest
         LEFT JOIN (SELECT token, low, older FROM leasehold.claims
-            WHERE key = lone_key AND NOT open AND token > 0 AND token > floor
+            WHERE key = lone_key AND NOT open AND token > 0 AND token > known_floor
             ORDER BY token DESC LIMIT 1) AS closed ON true
         -- The TTL must have passed since any quarantine. The key must have no open claim, in
         -- `older` or from `low` on. And the id must be new.
@@ -137,9 +146,10 @@ BEGIN
                 ORDER BY token DESC LIMIT 1) IS NULL
             AND NOT EXISTS (SELECT FROM leasehold.claims
                 WHERE id = (lone ->> 'id')::uuid AND key = lone_key)
-        RETURNING ARRAY[leasehold.granted(token, 0)] INTO answers;
+        RETURNING ARRAY[leasehold.granted(token, age => 0)] INTO answers;
     ELSIF lone ->> 'op' = 'release' THEN
-        -- 3b. A lone release of a live exclusive lease without a minimum hold.
+        -- 3b. A lone release of a live exclusive lease without a minimum hold. The id then stays
+        -- refused for the time `memory()`.
         UPDATE leasehold.claims own
         SET open = false, ends = now + leasehold.memory(), low = token, older = NULL
         WHERE id = (lone ->> 'id')::uuid AND key = lone_key
@@ -157,7 +167,8 @@ BEGIN
     -- on each key stay in order.
     IF lone IS NULL AND quarantine = 0 AND ops @> '[{"op":"acquire"}]' THEN
         FOR op_number, claim_token IN
-            INSERT INTO leasehold.claims
+            INSERT INTO leasehold.claims (id, token, low, ends, since, ttl, hold, permits,
+                lim, state, open, key, holder, client)
             SELECT asked.id,
                 greatest(now, closed.token + 1,
                     (SELECT meta.floor + 1 FROM leasehold.meta AS meta
@@ -174,8 +185,8 @@ BEGIN
             -- is hundreds of claims. Tokens follow the clock, so the last 30 ms are tried first.
             LEFT JOIN LATERAL (
                 SELECT claim.*
-                FROM (VALUES (greatest(floor, now - leasehold.micros('30 ms'))), (floor))
-                    AS tried (bound),
+                FROM (VALUES (greatest(known_floor, now - leasehold.micros('30 ms'))),
+                    (known_floor)) AS tried (bound),
                     LATERAL (SELECT token, low, older FROM leasehold.claims
                         WHERE key = each_key AND NOT open AND token > 0 AND token > bound
                         ORDER BY token DESC LIMIT 1) AS claim
@@ -188,7 +199,7 @@ BEGIN
                     WHERE id = asked.id AND key = each_key OFFSET 0)
             RETURNING array_position(keys, key), token
         LOOP
-            answers[op_number] := leasehold.granted(claim_token, 0);
+            answers[op_number] := leasehold.granted(claim_token, age => 0);
         END LOOP;
     END IF;
 
@@ -214,15 +225,16 @@ BEGIN
     durable := durable OR answers IS NOT NULL; -- a fast path has changed a lease
 
     -- 4. Run the remaining operations in order.
-    FOR op_number IN 1..op_count LOOP
+    FOR op_number IN 1..jsonb_array_length(ops) LOOP
         CONTINUE WHEN answers[op_number] IS NOT NULL;
         operation := jsonb_populate_record(NULL::leasehold.op, ops -> (op_number - 1));
         now := leasehold.clock();
         quarantine := greatest(closed_until - now, 0);
         result := NULL;
 
-        -- A client's *ticket* keeps its waiters queued. A waiter's call renews it after a quarter
-        -- of its time. This comes first, so that the operation can't drop a slow client's waiters.
+        -- A client's *ticket* keeps its waiters queued. It lasts for `patience()`, and a waiter's
+        -- call renews it after a quarter of that. This comes first, so that the operation can't
+        -- drop a slow client's waiters.
         IF operation.wait IS NOT NULL AND operation.client IS DISTINCT FROM ticketed_client THEN
             ticketed_client := operation.client;
             IF NOT leasehold.has_ticket(ticketed_client, now + leasehold.patience() * 3 / 4) THEN
@@ -241,9 +253,9 @@ BEGIN
 
         CASE operation.op
         WHEN 'acquire', 'poll' THEN
-            result := leasehold.acquire(operation, now, quarantine, floor, ticketed_client);
+            result := leasehold.acquire(operation, now, quarantine, known_floor, ticketed_client);
         WHEN 'release', 'leave' THEN
-            result := leasehold.release(operation, now, quarantine, floor, ticketed_client);
+            result := leasehold.release(operation, now, quarantine, known_floor, ticketed_client);
         WHEN 'extend' THEN result := leasehold.extend(operation, now);
         WHEN 'downgrade' THEN result := leasehold.downgrade(operation, now, quarantine);
         WHEN 'resume' THEN result := leasehold.resume(operation, now, quarantine);
@@ -263,7 +275,7 @@ BEGIN
             END IF;
         WHEN 'summary' THEN result.answer := leasehold.summary(operation.keys[1], now);
         WHEN 'list' THEN result.answer := leasehold.list(operation, now);
-        WHEN 'health' THEN result.answer := leasehold.health(now, quarantine, true);
+        WHEN 'health' THEN result.answer := leasehold.health(now, quarantine, with_cause => true);
         WHEN 'sweep' THEN
             asks_limit := true;
             result.answer := json_build_object('done', NOT leasehold.sweep(now));
@@ -277,10 +289,11 @@ BEGIN
     -- 5. Add the messages `limit` and `pause`. The outer test only saves time.
     IF asks_limit OR closed_until + leasehold.max_ttl_wait() > now THEN
         messages := messages || array_remove(ARRAY[
-            CASE WHEN asks_limit
-                THEN 'limit ' || leasehold.confirmation_limit(timeline, failover_wait)::text END,
-            CASE WHEN closed_until + leasehold.max_ttl_wait() > now
-                THEN 'pause ' || leasehold.health(now, quarantine, true)::text END], NULL);
+            CASE WHEN asks_limit THEN
+                'limit ' || leasehold.confirmation_limit(stored_history, failover_wait)::text END,
+            CASE WHEN closed_until + leasehold.max_ttl_wait() > now THEN
+                'pause ' || leasehold.health(now, quarantine, with_cause => true)::text END
+        ], NULL);
         messages := nullif(messages, '{}');
     END IF;
 
