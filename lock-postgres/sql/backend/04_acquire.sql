@@ -51,7 +51,8 @@ DECLARE
     head leasehold.head;       -- the head of the queue of `each_key`
     limit_in_use bigint;       -- the limit of the semaphore on `each_key`
     refusal_reason text;       -- why the request is blocked; null if it is not
-    in_the_way leasehold.head; -- the head of the first key that blocks it
+    blocking_key text;         -- the first key that blocks it
+    in_the_way leasehold.head; -- the head of that key
     own_tokens bigint[];       -- the tokens of the leases and offers that the id has already
     common_hint_low bigint;    -- a scan hint that is valid for all keys
     min_token bigint := t;     -- the lowest token that a new claim may get
@@ -115,6 +116,7 @@ BEGIN
         IF refusal_reason IS NULL AND (quarantine > 0 OR head.waits OR own.open
             OR NOT leasehold.fits(head.used, least(head.lim, o.lim), o.permits))
         THEN
+            blocking_key := each_key;
             in_the_way := head;
             refusal_reason := CASE WHEN quarantine > 0 THEN 'quarantine'
                 WHEN head.waits AND head.last IS DISTINCT FROM own.token THEN 'queue'
@@ -177,7 +179,7 @@ BEGIN
     DECLARE
         max_ahead CONSTANT int := 300;
         ahead bigint;    -- for a waiter: the number of waiters before it, up to `max_ahead`
-        held_for bigint; -- for any other request: the age of a lease on its last key
+        held_for bigint; -- for any other request: the age of a lease that blocks it
     BEGIN
         IF o.wait > 0 AND (head.waits IS NOT TRUE OR head.last = coalesce(new_token, own.token))
         THEN
@@ -189,7 +191,7 @@ BEGIN
                 LIMIT max_ahead) AS waiters;
         ELSIF in_the_way.used > 0 THEN
             SELECT greatest(t - since, 0) INTO held_for
-            FROM leasehold.open_claims(each_key, in_the_way.low, in_the_way.older)
+            FROM leasehold.open_claims(blocking_key, in_the_way.low, in_the_way.older)
             WHERE state <> 'waiting' AND ends > t LIMIT 1;
         END IF;
         r.answer := json_build_object('held', json_build_object(

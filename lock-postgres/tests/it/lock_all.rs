@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold::{Config, Locker};
+use leasehold::{
+    Config, LockBackend as _, Locker,
+    backend::{AcquireRequest, TryAcquire},
+};
 
-use crate::support::{CPU_HEAVY, Database, LONG, RUNTIME, SECOND, connect, wait_for_waiters};
+use crate::support::{
+    CPU_HEAVY, Database, LONG, RUNTIME, SECOND, connect, expect_granted, request, wait_for_waiters,
+};
 
 const WAIT: Duration = Duration::from_millis(1_500);
 
@@ -95,4 +100,21 @@ async fn refused_try_reports_the_age_of_the_holder() {
 
     let error = locker.lock("k").fail_fast().await.unwrap_err();
     assert!(error.held().unwrap().held_for.unwrap() <= RUNTIME.now().since(began));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_try_on_several_keys_reports_the_blocking_holder() {
+    let backend = connect(Database::new().url()).await;
+    let held = request("m", LONG);
+    expect_granted(&backend, &held).await;
+
+    for free in ["a", "z"] {
+        let free = request(free, LONG);
+        let keys = [held.key().clone(), free.key().clone()];
+        let both = AcquireRequest::for_keys(keys, free.id(), free.ttl()).unwrap();
+        let TryAcquire::Held(contention) = backend.try_acquire(&both).await.unwrap() else {
+            panic!("{both:?} was granted");
+        };
+        assert!(contention.held_for.is_some(), "{both:?}: {contention:?}");
+    }
 }
