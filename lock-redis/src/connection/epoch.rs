@@ -3,7 +3,10 @@
 //! Recovery creates and updates an [`Epoch`]. Operations read it to build the arguments of their
 //! scripts. An epoch is *closed* to new locks during its quarantine, and *open* afterwards.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{
+    num::NonZeroU64,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+};
 
 use leasehold::__internal::Mutex;
 
@@ -12,10 +15,30 @@ use crate::scripts::constants::{MAGIC, NO_EPOCH, NO_EXTRAS};
 /// Where the epoch id begins in a record, which starts with `<MAGIC> <NO_EXTRAS> `.
 const ID_OFFSET: usize = MAGIC.len() + " ".len() + NO_EXTRAS.len_utf8() + " ".len();
 
-/// The value of `closed_until` once the epoch is open. Heartbeats report it in the same way.
-const OPEN: u64 = 0;
-/// The value of `closed_until` before the first heartbeat: closed, but with no known end.
-const NOT_YET_REPORTED: u64 = 1;
+/// The latest possible end of the quarantine, in µs of the server's clock. Zero stands for an open
+/// epoch, as it does in the response to a heartbeat.
+#[derive(Debug)]
+struct QuarantineEnd(AtomicU64);
+
+impl QuarantineEnd {
+    fn open() -> Self {
+        Self(AtomicU64::new(0))
+    }
+
+    /// Closed, with no known end. Scripts grant nothing if they get any time, even this past one.
+    fn unknown() -> Self {
+        Self(AtomicU64::new(1))
+    }
+
+    /// `None` once the epoch is open.
+    fn get(&self) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.0.load(Ordering::Acquire))
+    }
+
+    fn set(&self, as_reported: u64) {
+        self.0.store(as_reported, Ordering::Release);
+    }
+}
 
 /// The time between two restarts, failovers or flushes of a server.
 #[derive(Debug)]
@@ -24,12 +47,10 @@ pub(crate) struct Epoch {
     number: u64,
     /// The text with which each new lock record starts. It ends in the epoch id.
     record_head: String,
-    /// The latest possible end of the quarantine in µs of the server's clock, or one of the
-    /// constants above.
-    closed_until: AtomicU64,
+    quarantine_end: QuarantineEnd,
     /// Whether this process has left the epoch, so that its connections must be replaced.
     has_ended: AtomicBool,
-    /// The Redis key that stores the epoch's state.
+    /// The Redis key that stores the epoch's state, once it is known.
     epoch_key: Mutex<String>,
 }
 
@@ -39,7 +60,7 @@ impl Epoch {
         Self {
             number,
             record_head: format!("{MAGIC} {NO_EXTRAS} {id}"),
-            closed_until: AtomicU64::new(NOT_YET_REPORTED),
+            quarantine_end: QuarantineEnd::unknown(),
             has_ended: AtomicBool::new(false),
             epoch_key: Mutex::default(),
         }
@@ -47,7 +68,7 @@ impl Epoch {
 
     /// The only epoch of a client without quarantine, which trusts every server.
     pub(crate) fn untracked() -> Self {
-        Self { closed_until: AtomicU64::new(OPEN), ..Self::new(0, NO_EPOCH) }
+        Self { quarantine_end: QuarantineEnd::open(), ..Self::new(0, NO_EPOCH) }
     }
 
     pub(crate) const fn number(&self) -> u64 {
@@ -75,7 +96,7 @@ impl Epoch {
 
     /// Whether the server grants new locks.
     pub(crate) fn is_open(&self) -> bool {
-        self.closed_until.load(Ordering::Acquire) == OPEN
+        self.quarantine_end.get().is_none()
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -85,7 +106,7 @@ impl Epoch {
     /// Stores the quarantine's end and the Redis key from the latest heartbeat.
     pub(crate) fn update(&self, closed_until: u64, epoch_key: &str) {
         epoch_key.clone_into(&mut self.epoch_key.lock());
-        self.closed_until.store(closed_until, Ordering::Release);
+        self.quarantine_end.set(closed_until);
     }
 
     /// Sets the Redis key with the epoch's state, before any heartbeat has reported it.
@@ -100,10 +121,7 @@ impl Epoch {
     /// The quarantine as an argument for scripts that grant locks: its latest end in µs, or empty
     /// if it is over.
     pub(crate) fn quarantine_arg(&self) -> String {
-        match self.closed_until.load(Ordering::Acquire) {
-            OPEN => String::new(),
-            closed => closed.to_string(),
-        }
+        self.quarantine_end.get().map(|end| end.to_string()).unwrap_or_default()
     }
 
     /// The epoch id and the quarantine, as one argument of `release.lua`.

@@ -5,7 +5,7 @@
 //! keys that its script needs, such as the one with the epoch's state, and the *token floor*,
 //! which keeps tokens growing after a lock's record was deleted.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use leasehold::{Error, Result};
@@ -13,7 +13,7 @@ use redis::{Arg, Cmd, RedisError, RedisWrite as _, ServerErrorKind, Value};
 
 use super::{
     multiplexed::Connection,
-    uploads::{Call, Uploads},
+    uploads::{UploadDecision, Uploads},
 };
 use crate::{
     error,
@@ -45,19 +45,19 @@ impl ScriptState {
 }
 
 impl Connection {
-    /// Runs a script. Unlike [`start`](Self::start), this retries if the server lacks the script.
+    /// Runs a script. Unlike [`run_once`](Self::run_once), this retries if the server lacks it.
     pub(crate) fn run<'a>(
         &'a self,
         op: Op,
         keys: &'a [String],
         args: &'a [&[u8]],
     ) -> BoxFuture<'a, Result<Value>> {
-        Box::pin(retry_on_noscript(move || self.start(op, keys, args)))
+        Box::pin(retry_on_noscript(move || self.run_once(op, keys, args)))
     }
 
-    /// Sends a script call once, on the first poll. If the server [lacks the
-    /// script](error::lacks_script), nothing has run, and the next call uploads it.
-    pub(crate) fn start(
+    /// Runs a script once, with the additional keys of a Cluster. It is sent on the first poll. If
+    /// the server [lacks it](error::lacks_script), nothing has run, and the next call uploads it.
+    pub(crate) fn run_once(
         &self,
         op: Op,
         keys: &[impl AsRef<str>],
@@ -65,7 +65,7 @@ impl Connection {
     ) -> BoxFuture<'_, Result<Value>> {
         let keyspace = match &self.script_state().cluster_keyspace {
             Some(keyspace) if op.takes_records() => keyspace,
-            _ => return self.call(op, keys, args),
+            _ => return self.send_script(op, keys, args),
         };
 
         // Each record is declared with a second Redis key. `Keyspace::declared_names` explains how
@@ -80,7 +80,7 @@ impl Connection {
         let epoch_key = self.epoch_key_for(op);
         let epoch_arg = epoch_key.as_deref().map(str::as_bytes);
         let args: Vec<_> = args.iter().copied().chain(epoch_arg).collect();
-        self.call(op, &declared, &args)
+        self.send_script(op, &declared, &args)
     }
 
     /// Runs a script that takes any number of records.
@@ -96,12 +96,12 @@ impl Connection {
         let args: Vec<_> =
             records.iter().chain(&floors).chain(&epoch_key).map(String::as_bytes).collect();
         let no_keys: [&str; 0] = [];
-        retry_on_noscript(|| self.call(op, &no_keys, &args)).await
+        retry_on_noscript(|| self.send_script(op, &no_keys, &args)).await
     }
 
     /// Whether the server seems to have this script.
     pub(crate) fn has_script(&self, op: Op) -> bool {
-        self.script_state().uploads_of(op).seems_cached.load(Relaxed)
+        self.script_state().uploads_of(op).seems_cached()
     }
 
     /// The Redis key with the epoch's state, if this script reads it.
@@ -109,8 +109,8 @@ impl Connection {
         op.reads_epoch().then(|| self.epoch().epoch_key())
     }
 
-    /// Calls a script with `EVALSHA`, or with `EVAL` after a `NOSCRIPT` error.
-    fn call(
+    /// Sends exactly these keys and arguments with `EVALSHA`, or with `EVAL` after a `NOSCRIPT`.
+    fn send_script(
         &self,
         op: Op,
         keys: &[impl AsRef<str>],
@@ -129,38 +129,42 @@ impl Connection {
         args.iter().for_each(|arg| command.write_arg(arg));
 
         Box::pin(async move {
-            let call = uploads.begin_call();
-            if call.sends_source {
+            let decision = uploads.begin_call();
+            if decision.sends_source {
                 command = with_source(&command, script.source());
             }
 
             match self.send(&command).await {
                 Ok(value) => {
-                    uploads.seems_cached.store(true, Relaxed);
+                    uploads.assume_cached();
                     Ok(value)
                 }
-                Err(error) => Err(self.handle_script_error(error, uploads, call)),
+                Err(error) => Err(self.handle_script_error(error, uploads, decision)),
             }
         })
     }
 
     /// Converts the error of a call, and records what it shows about the server's script cache.
-    fn handle_script_error(&self, error: RedisError, uploads: &Uploads, call: Call) -> Error {
+    fn handle_script_error(
+        &self,
+        error: RedisError,
+        uploads: &Uploads,
+        decision: UploadDecision,
+    ) -> Error {
         if error.kind() == redis::ErrorKind::Server(ServerErrorKind::NoScript) {
-            uploads.record_noscript(call);
+            uploads.record_noscript(decision);
             // A server that lacks one script may have forgotten all of them.
             for any_script in &self.script_state().uploads {
-                any_script.seems_cached.store(false, Relaxed);
+                any_script.assume_missing();
             }
             return error::no_script();
         }
 
-        // After a redirect, assume that the script is cached. The send queue awaits each release
-        // whose script may be missing, so every release for a migrating slot would otherwise block
-        // the connection for a round trip.
         let error = self.handle_error(error);
+        // Releases for a migrating slot are all redirected. Unless their script counts as cached,
+        // the send queue would hold up the connection for a round trip after each.
         if error::may_have_another_server(&error) {
-            uploads.seems_cached.store(true, Relaxed);
+            uploads.assume_cached();
         }
         error
     }

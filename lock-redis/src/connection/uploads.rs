@@ -3,6 +3,9 @@
 //! A script is normally called by its digest. If the server lacks it, all calls in flight fail with
 //! `NOSCRIPT`, but only one of their retries should upload the source. So each call notes how many
 //! uploads have preceded it, and its error is ignored if there has been another one since.
+//!
+//! The send queue also asks whether a script [seems cached](Uploads::seems_cached). If not, it lets
+//! nothing follow a release until the response, since a resent release would arrive out of order.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -11,9 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 pub(super) struct Uploads {
     /// A [`State`], packed so that calls need no mutex.
     state: AtomicU64,
-    /// Whether the server probably has the script: the script has run, or a Cluster has redirected
-    /// a call of it, since the last `NOSCRIPT` error for any script.
-    pub(super) seems_cached: AtomicBool,
+    seems_cached: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -34,29 +35,43 @@ impl State {
 
 /// The decision for one call of the script.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Call {
+pub(super) struct UploadDecision {
     pub(super) sends_source: bool,
     /// The number of uploads up to and including this call.
     upload_count: u64,
 }
 
 impl Uploads {
+    /// A guess whether the server has the script. It does not affect the uploads.
+    pub(super) fn seems_cached(&self) -> bool {
+        self.seems_cached.load(Relaxed)
+    }
+
+    pub(super) fn assume_cached(&self) {
+        self.seems_cached.store(true, Relaxed);
+    }
+
+    pub(super) fn assume_missing(&self) {
+        self.seems_cached.store(false, Relaxed);
+    }
+
     /// Decides whether the next call uploads the script, and counts that upload.
-    pub(super) fn begin_call(&self) -> Call {
+    pub(super) fn begin_call(&self) -> UploadDecision {
         let claim_upload = |bits| {
             let State { upload_count, needs_upload } = State::unpack(bits);
             needs_upload
                 .then_some(State { upload_count: upload_count + 1, needs_upload: false }.pack())
         };
-        let (Ok(bits) | Err(bits)) = self.state.try_update(Relaxed, Relaxed, claim_upload);
+        let (Ok(bits_before) | Err(bits_before)) =
+            self.state.try_update(Relaxed, Relaxed, claim_upload);
 
-        let before = State::unpack(bits);
+        let before = State::unpack(bits_before);
         let sends_source = before.needs_upload;
-        Call { sends_source, upload_count: before.upload_count + u64::from(sends_source) }
+        UploadDecision { sends_source, upload_count: before.upload_count + u64::from(sends_source) }
     }
 
     /// Records a `NOSCRIPT` error. It is ignored if the script was uploaded after that call.
-    pub(super) fn record_noscript(&self, call: Call) {
+    pub(super) fn record_noscript(&self, call: UploadDecision) {
         let at_call = State { upload_count: call.upload_count, needs_upload: false };
         let missing = State { needs_upload: true, ..at_call };
         let _ignored_if_stale =

@@ -4,11 +4,18 @@
 //! [`Reconnector`], and keeps the [`Attempt`] as a handle. The task waits for the backoff,
 //! connects, records the outcome, and publishes the result. Meanwhile it updates a timestamp every
 //! second, so that the lane can tell a slow server from a blocked executor.
+//!
+//! One attempt may dial several times, and may continue after a timeout (`connector/redial`).
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::future::{Either, select};
-use leasehold::{__internal::Mutex, Error, Result, Timestamp, observe, timeout_at};
+use leasehold::{
+    __internal::Mutex,
+    Error, Result, Timestamp,
+    observe::backend::{Link as LinkKind, reconnected},
+    timeout_at,
+};
 
 use super::{
     backoff::{AttemptOutcome, ReconnectBackoff},
@@ -16,7 +23,7 @@ use super::{
     link::Link,
     outage::{ConnectionId, OutageLog},
 };
-use crate::watch;
+use crate::watch as watch_channel;
 
 /// How often an attempt reports that it is still running. On a slow server, connecting can take
 /// arbitrarily long.
@@ -36,7 +43,7 @@ pub(super) struct Reconnector {
 /// A handle to a connection attempt and its result.
 #[derive(Clone, Debug)]
 pub(super) struct Attempt {
-    pub(super) progress: watch::Receiver<Progress>,
+    pub(super) progress: watch_channel::Receiver<Progress>,
     last_error: Arc<Mutex<Option<Error>>>,
 }
 
@@ -52,7 +59,7 @@ struct AttemptTask {
     kind: AttemptKind,
     dialing: Dialing,
     last_error: Arc<Mutex<Option<Error>>>,
-    progress: watch::Sender<Progress>,
+    progress: watch_channel::Sender<Progress>,
 }
 
 /// Only reconnects are counted in the metrics.
@@ -97,7 +104,8 @@ impl Reconnector {
         last_error: Option<Error>,
     ) -> Attempt {
         let runtime = self.connector.runtime();
-        let (progress, receiver) = watch::channel(Progress::Running { reported_at: runtime.now() });
+        let (progress, receiver) =
+            watch_channel::channel(Progress::Running { reported_at: runtime.now() });
         let last_error = Arc::new(Mutex::new(last_error));
         let attempt = Attempt { progress: receiver, last_error: Arc::clone(&last_error) };
 
@@ -110,7 +118,7 @@ impl Reconnector {
 
 impl Attempt {
     pub(super) fn succeeded(link: Link) -> Self {
-        let (_sender, progress) = watch::channel(Progress::Ended(Ok(link)));
+        let (_sender, progress) = watch_channel::channel(Progress::Ended(Ok(link)));
         Self { progress, last_error: Arc::default() }
     }
 
@@ -165,6 +173,8 @@ impl AttemptTask {
         backoff.wait(connector.runtime()).await;
 
         let on_timeout = |error: &Error| self.record_timeout(error);
+        // If the server is still loading its data, this attempt fails. The backoff keeps the
+        // connection, and delays the next attempt until that shows that the loading is done.
         let on_slow_loading = |link| backoff.await_loading_next_time(link);
         let result = connector.connect_observed(self.dialing, &on_timeout, on_slow_loading).await;
         self.record_outcome(AttemptOutcome::of(&result), result.as_ref().err());
@@ -183,7 +193,7 @@ impl AttemptTask {
         backoff.record_attempt(connector.runtime(), outcome);
         if self.kind == AttemptKind::Reconnect {
             let has_connected = error.is_none();
-            observe::backend::reconnected(observe::backend::Link::Commands, has_connected);
+            reconnected(LinkKind::Commands, has_connected);
         }
         outage_log.record_attempt(ConnectionId::Lane(*lane_index), connector, error);
     }

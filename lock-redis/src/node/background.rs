@@ -9,8 +9,7 @@
 //! | `timers.rs` | do recovery's work between heartbeats | when recovery asks for it |
 //! | `sweep.rs` | remove the records of crashed holders | every 20 s |
 //!
-//! The loops hold the node only weakly while they sleep. Each returns `Option<()>`, so that `?`
-//! ends it once the node is dropped.
+//! The loops hold the node only weakly while they sleep. They end once it is dropped.
 
 use std::sync::{
     Arc, Weak,
@@ -23,7 +22,7 @@ use futures::{
 };
 
 use super::{
-    failover::{keep_checking_epoch, keep_querying_voters},
+    failover::{keep_checking_epoch, keep_querying_majority},
     server::Node,
     sweep::keep_sweeping,
     timers::{keep_confirming_primary, keep_reading_manifests, run_timer},
@@ -48,7 +47,7 @@ impl Node {
         }));
     }
 
-    fn background_loops(&self) -> Vec<BoxFuture<'static, Option<()>>> {
+    fn background_loops(&self) -> Vec<BoxFuture<'static, ()>> {
         let node = || Weak::clone(&self.weak_self);
         let mut loops = vec![keep_watching(node()).boxed(), keep_sweeping(node()).boxed()];
 
@@ -57,16 +56,16 @@ impl Node {
         let setup = self.connector.resolver().setup();
 
         loops.push(keep_checking_epoch(node()));
-        loops.push(keep_reading_manifests(node()).boxed());
+        loops.push(keep_reading_manifests(node()).map(drop).boxed());
         if setup == Setup::Cluster {
-            loops.push(keep_querying_voters(node()));
+            loops.push(keep_querying_majority(node()));
         }
         if registration.publishes_manifest() {
-            loops.push(run_timer(node(), Timer::Manifest).boxed());
-            loops.push(run_timer(node(), Timer::Contact).boxed());
+            loops.push(run_timer(node(), Timer::Manifest).map(drop).boxed());
+            loops.push(run_timer(node(), Timer::Contact).map(drop).boxed());
         }
         if setup == Setup::Sentinels {
-            loops.push(keep_confirming_primary(node()).boxed());
+            loops.push(keep_confirming_primary(node()).map(drop).boxed());
         }
         loops
     }

@@ -5,10 +5,13 @@
 //!
 //! - [`keep_checking_epoch`] sends an *epoch check*, a no-op write that shows whether the server
 //!   has lost data, is no longer the primary, or has stopped responding.
-//! - [`keep_querying_voters`] asks the other primaries of a Cluster whether this one was replaced.
+//! - [`keep_querying_majority`] asks the other primaries of a Cluster if this one was replaced.
 //!
-//! A replaced primary may simply be silent. So the other methods here look for a new primary while
-//! an epoch check or a heartbeat (`heartbeat.rs`) awaits its response.
+//! A replaced primary may simply not respond. So while an epoch check or a heartbeat (`check.rs`)
+//! awaits its response, the other methods here run two things beside it:
+//!
+//! - A *lookup* asks where the primary is, and updates the node's address.
+//! - A *majority query* asks the Sentinels or the other primaries to confirm this primary.
 
 use std::{
     pin::{Pin, pin},
@@ -28,40 +31,36 @@ use super::{
 };
 use crate::timing::EPOCH_CHECK_INTERVAL;
 
-/// The delay between two lookups of the primary while a connection is silent.
+/// The delay between two lookups of the primary while a response is late.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often the majority is queried while a response is pending.
 const MAJORITY_INTERVAL: Duration = EPOCH_CHECK_INTERVAL;
 
-pub(super) fn keep_checking_epoch(node: Weak<Node>) -> BoxFuture<'static, Option<()>> {
+pub(super) fn keep_checking_epoch(node: Weak<Node>) -> BoxFuture<'static, ()> {
     repeat_while_holding(node, |node| node.check_epoch().boxed()).boxed()
 }
 
-pub(super) fn keep_querying_voters(node: Weak<Node>) -> BoxFuture<'static, Option<()>> {
-    repeat_while_holding(node, |node| node.query_voters().boxed()).boxed()
+pub(super) fn keep_querying_majority(node: Weak<Node>) -> BoxFuture<'static, ()> {
+    repeat_while_holding(node, |node| node.query_majority_if_urgent().boxed()).boxed()
 }
 
-/// Repeats `check` whenever this process holds a lease on the node. Returns `None` once the node is
-/// dropped.
-async fn repeat_while_holding(
-    weak: Weak<Node>,
-    check: fn(&Node) -> BoxFuture<'_, ()>,
-) -> Option<()> {
-    let runtime = weak.upgrade()?.connector.runtime().clone();
-    loop {
-        let node = weak.upgrade()?;
-        match node.registration()?.until_holding() {
+/// Repeats `check` whenever this process holds a lease on the node, until the node is dropped.
+async fn repeat_while_holding(weak: Weak<Node>, check: fn(&Node) -> BoxFuture<'_, ()>) {
+    let Some(runtime) = weak.upgrade().map(|node| node.connector.runtime().clone()) else { return };
+    while let Some(node) = weak.upgrade() {
+        // Without quarantine, there is no registration, and nothing to reclaim.
+        let Some(registration) = node.registration() else { return };
+        if let Some(mut lease_changes) = registration.until_holding() {
+            // This process holds no lease, so sleep until that may have changed.
+            drop(node);
+            if lease_changes.changed().await.is_err() {
+                return;
+            }
+        } else {
             // This process holds a lease.
-            None => {
-                check(&node).await;
-                drop(node);
-            }
-            // It holds none, so sleep until that may have changed.
-            Some(mut lease_changes) => {
-                drop(node);
-                lease_changes.changed().await.ok()?;
-            }
+            check(&node).await;
+            drop(node);
         }
         runtime.sleep(EPOCH_CHECK_INTERVAL).await;
     }
@@ -81,10 +80,10 @@ impl Node {
         drop(self.try_link(FIRST_LANE));
     }
 
-    /// Asks the *voters*, the other primaries of a Cluster, to confirm that this one is still the
+    /// Asks the other primaries of a Cluster to confirm that this one is still the
     /// primary. Frequent queries are needed only if the Cluster can fail over so quickly that a
     /// confirmation is valid for just a short window.
-    async fn query_voters(&self) {
+    async fn query_majority_if_urgent(&self) {
         if let Some(registration) = self.registration()
             && self.connector.resolver().has_short_window()
         {
@@ -108,11 +107,21 @@ impl Node {
         }
     }
 
+    /// Awaits `work`, with majority queries beside it, and with lookups if the server is hung.
+    pub(super) async fn with_failover_search<T: Send>(
+        &self,
+        work: Pin<&mut (impl Future<Output = T> + Send)>,
+    ) -> T {
+        let with_lookups = pin!(select(work, self.look_up_primary_while_hung().boxed()));
+        let (output, _lookups) = self.with_majority_queries(with_lookups).await.factor_first();
+        output
+    }
+
     /// Looks up the primary whenever the server is hung, that is, ignores new connections too. The
     /// connections to such a server are kept, so no reconnect would discover its successor.
     ///
     /// This never returns, so `T` can be the output of the future that it is raced against.
-    pub(super) async fn look_up_primary_while_hung<T>(&self) -> T {
+    async fn look_up_primary_while_hung<T>(&self) -> T {
         let has_hung_server = |link: Link| link.commands().detector().is_server_silent();
         loop {
             self.connector.runtime().sleep(DIAL_INTERVAL).await;
@@ -124,7 +133,7 @@ impl Node {
 
     /// Awaits `work`. While that takes long, this asks the majority of the Sentinels or of the
     /// Cluster's primaries which server is the primary.
-    pub(super) async fn with_majority_queries<T: Send>(
+    async fn with_majority_queries<T: Send>(
         &self,
         work: Pin<&mut (impl Future<Output = T> + Send)>,
     ) -> T {

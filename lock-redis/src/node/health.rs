@@ -5,10 +5,13 @@
 //! - [`Node::reconfirm`]: is there recent evidence that it is still the primary?
 //! - [`Node::remaining_quarantine`]: for how long is it closed to new locks?
 
-use std::{pin::pin, time::Duration};
+use std::{
+    pin::{Pin, pin},
+    time::Duration,
+};
 
 use futures::future::{Either, ready, select};
-use leasehold::{__internal::join_all, Result};
+use leasehold::{__internal::join_all, Error, Result};
 
 use super::{
     call::{RetryPolicy, RetryState},
@@ -48,11 +51,7 @@ impl Node {
         // Recovery confirms the primary before it admits an acquire, so pretend to send one.
         let send_nothing = |_epoch| ready(Ok(((), Outcome::Other)));
         let confirming = pin!(link.perform(Intent::Acquire, send_nothing));
-        let timeout = pin!(link.overdue(deadline));
-        match select(confirming, timeout).await {
-            Either::Left((confirmed, _)) => confirmed.map(drop),
-            Either::Right((timed_out, _)) => Err(timed_out),
-        }
+        or_timeout(confirming, link.wait_until_overdue(deadline)).await.map(drop)
     }
 
     /// An upper bound on the remaining quarantine. It is zero only once queries succeed.
@@ -70,11 +69,7 @@ impl Node {
             let link = retries.link(self, FIRST_LANE).await?;
             let remaining = {
                 let asking = pin!(link.quarantine(link.known_epoch_state()));
-                let timeout = pin!(retries.give_up(self, &link));
-                match select(asking, timeout).await {
-                    Either::Left((remaining, _)) => remaining,
-                    Either::Right((timed_out, _)) => Err(timed_out),
-                }
+                or_timeout(asking, retries.give_up(self, &link)).await
             };
             match remaining {
                 Ok(remaining) => return Ok(remaining),
@@ -91,14 +86,11 @@ impl Node {
 
         let keys = [link.keyspace().probe()];
         let script = pin!(link.run(Op::Probe, &keys, &[]));
+        // Like an acquire, the probe fails if the server's eviction settings are unsafe.
         let probing = pin!(link.run_if_fit(sent, script));
-        let timeout = pin!(link.overdue(sent + self.connector.response_timeout()));
-        let response = match select(probing, timeout).await {
-            Either::Left((response, _)) => response,
-            Either::Right((timed_out, _)) => Err(timed_out),
-        };
+        let deadline = sent + self.connector.response_timeout();
 
-        match response {
+        match or_timeout(probing, link.wait_until_overdue(deadline)).await {
             Ok(value) if reply::number(&value).is_some() => {}
             Ok(value) => return Err(unexpected_reply(&value)),
             // If only the slot of the probe's Redis key is migrating, the server is healthy.
@@ -106,5 +98,16 @@ impl Node {
             Err(error) => return Err(error),
         }
         Ok(runtime.now().since(sent))
+    }
+}
+
+/// Awaits `work`, unless `timeout` completes first with its error.
+async fn or_timeout<T>(
+    work: Pin<&mut impl Future<Output = Result<T>>>,
+    timeout: impl Future<Output = Error>,
+) -> Result<T> {
+    match select(work, pin!(timeout)).await {
+        Either::Left((result, _)) => result,
+        Either::Right((timed_out, _)) => Err(timed_out),
     }
 }

@@ -19,9 +19,6 @@ use crate::{
     reply::{number, text},
 };
 
-/// The end of the wait for absent processes if there is no such wait: a time in the past.
-const NOBODY_AWAITED: u64 = 0;
-
 /// The epoch as a query has found it. The order is from the most to the least reliable, so the
 /// maximum describes a combination of several responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,10 +29,15 @@ pub(crate) enum EpochState {
     NotOpen(Duration),
 }
 
+impl EpochState {
+    /// Not open, without any known time that must still pass.
+    const NO_KNOWN_END: Self = Self::NotOpen(Duration::ZERO);
+}
+
 impl Link {
     /// The epoch as this process last saw it.
     pub(crate) fn known_epoch_state(&self) -> EpochState {
-        if self.epoch().is_open() { EpochState::Open } else { EpochState::NotOpen(Duration::ZERO) }
+        if self.epoch().is_open() { EpochState::Open } else { EpochState::NO_KNOWN_END }
     }
 
     /// Splits the reply of `query.lua` into that of its inner script, and the epoch's state.
@@ -43,12 +45,12 @@ impl Link {
         match value.as_sequence() {
             // The script could not read the stored state, or there is no quarantine.
             Some([reply, _now]) => Ok((reply, self.known_epoch_state())),
-            // An optional fourth element is the end of the wait for absent processes.
+            // An optional fourth element is the end of the wait for absent processes, or 0.
             Some([reply, now, stored, optional @ ..]) => {
                 let (Some(now), Some(stored)) = (number(now), text(stored)) else {
                     return Err(unexpected_reply(value));
                 };
-                let awaited_until = optional.first().and_then(number).unwrap_or(NOBODY_AWAITED);
+                let awaited_until = optional.first().and_then(number).filter(|&end| end != 0);
                 Ok((reply, self.parse_state(stored, now, awaited_until)))
             }
             _ => Err(unexpected_reply(value)),
@@ -79,6 +81,7 @@ impl Link {
 
         let remaining = self.read_remaining_quarantine(&epoch).await;
         if epoch.has_ended() {
+            // A query has no effect, so it can be repeated on a new connection like an unsent one.
             return Err(RetryCause::Unsent.error());
         }
         match remaining {
@@ -104,7 +107,7 @@ impl Link {
 
     /// Interprets the stored state of the epoch. `now` and `awaited_until`, the end of the wait for
     /// absent processes, are in µs of the server's clock.
-    fn parse_state(&self, stored: &str, now: u64, awaited_until: u64) -> EpochState {
+    fn parse_state(&self, stored: &str, now: u64, awaited_until: Option<u64>) -> EpochState {
         let epoch = self.epoch();
         let not_open_until =
             |end: u64| EpochState::NotOpen(Duration::from_micros(end.saturating_sub(now)));
@@ -114,16 +117,18 @@ impl Link {
             StoredState::Open { id } if id == epoch.id() => EpochState::Open,
             StoredState::Closed { id, until } => {
                 let is_current_epoch = id == epoch.id();
-                let is_over = until <= now && awaited_until == NOBODY_AWAITED;
+                let is_over = until <= now && awaited_until.is_none();
                 // A process that only sends queries does not store that a quarantine is over. So
                 // the stored state stays closed, and what this process has seen counts instead.
                 if is_current_epoch && is_over && self.only_queries() && epoch.is_open() {
                     return EpochState::Open;
                 }
-                not_open_until(until.max(awaited_until))
+                not_open_until(awaited_until.map_or(until, |end| end.max(until)))
             }
             // The server's current epoch has not been recorded yet.
-            StoredState::Open { .. } | StoredState::Missing => not_open_until(awaited_until),
+            StoredState::Open { .. } | StoredState::Missing => {
+                awaited_until.map_or(EpochState::NO_KNOWN_END, not_open_until)
+            }
         }
     }
 

@@ -1,12 +1,13 @@
 //! Removes this process from a server's registry, so that no quarantine waits for it.
 //!
-//! There is no command for that. A process that holds nothing *signs off* with a last heartbeat.
+//! There is no command for that. The heartbeat of a process that holds nothing removes its entry,
+//! so the process *signs off* with a last heartbeat.
 
 use std::time::Duration;
 
 use leasehold::{Result, Timestamp};
 
-use super::server::Node;
+use super::{check::SendHeartbeat, server::Node};
 
 /// For how long a sign-off is retried. If the server is already unreachable, this counts from the
 /// start of the outage.
@@ -32,11 +33,8 @@ impl Node {
     /// or a planned failover.
     async fn send_heartbeat_with_retries(&self, until: Timestamp) -> Result<()> {
         let runtime = self.connector.runtime();
-        let unless_reported_after = None;
         loop {
-            // Only the loop in `watch.rs` needs this output.
-            let mut unused_connection_end = None;
-            match self.check_server(unless_reported_after, &mut unused_connection_end).await {
+            match self.check_server(SendHeartbeat::Always).await.result {
                 Err(error) if error.is_retryable() && runtime.now() < until => {
                     runtime.sleep(SIGN_OFF_RETRY_DELAY).await;
                 }

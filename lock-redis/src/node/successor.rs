@@ -51,7 +51,7 @@ async fn leads_to_successor(
     link: &Link,
     registration: &Registration,
 ) -> Result<bool> {
-    let Dialed { socket, .. } = connector.open(Purpose::Commands).await?;
+    let Dialed { socket, .. } = connector.dial_last_address(Purpose::Commands).await?;
     let info = connector.dialer().set_name_and_read_info(&socket).await?;
     if info.is_replica() {
         return Ok(false);

@@ -13,7 +13,7 @@ use std::{pin::pin, sync::Weak, time::Duration};
 use futures::future::select;
 use leasehold::{Error, Runtime, Timestamp, observe};
 
-use super::server::Node;
+use super::{check::SendHeartbeat, server::Node};
 use crate::{connection::Ended, timing::HEARTBEAT_INTERVAL};
 
 /// The delay after a failed check. After a restart, the checks of many processes may fail at once,
@@ -28,10 +28,9 @@ const MAX_JITTER: f64 = 0.2;
 const INITIAL_FAILURE_TOLERANCE: Duration = Duration::from_secs(2);
 const MAX_FAILURE_TOLERANCE: Duration = Duration::from_secs(60);
 
-/// Checks the server repeatedly. Between the checks, this holds the node only weakly. Returns
-/// `None` once the node is dropped.
-pub(super) async fn keep_watching(weak: Weak<Node>) -> Option<()> {
-    let mut node = weak.upgrade()?;
+/// Checks the server until the node is dropped. Between the checks, this holds it only weakly.
+pub(super) async fn keep_watching(weak: Weak<Node>) {
+    let Some(mut node) = weak.upgrade() else { return };
     let runtime = node.connector.runtime().clone();
     // Recovery notifies this when it needs a heartbeat early. Without recovery, nothing does.
     let heartbeat_request =
@@ -55,10 +54,13 @@ pub(super) async fn keep_watching(weak: Weak<Node>) -> Option<()> {
         )
         .await;
 
-        node = weak.upgrade()?;
+        let Some(upgraded) = weak.upgrade() else { return };
+        node = upgraded;
         node.move_registry_if_stuck();
-        let unless_reported_after = Some(runtime.now());
-        match node.check_server(unless_reported_after, &mut connection_end).await {
+        // If the check has to reconnect, the new connection may send the heartbeat itself.
+        let checked = node.check_server(SendHeartbeat::UnlessReportedAfter(runtime.now())).await;
+        connection_end = checked.connection_end.or(connection_end);
+        match checked.result {
             Ok(()) => {
                 failures = None;
                 node.search_for_successor();

@@ -18,14 +18,14 @@ use crate::{
 
 /// The kind of peer, which determines the login.
 #[derive(Clone, Copy)]
-pub(super) enum Peer {
+pub(crate) enum Peer {
     Server,
     Sentinel(SentinelLogin, ProtocolVersion),
 }
 
 /// The credentials that are sent to a Sentinel.
 #[derive(Clone, Copy)]
-pub(super) enum SentinelLogin {
+pub(crate) enum SentinelLogin {
     /// Those in `sentinel_user` and `sentinel_password`, or none if these are not set.
     Own,
     SameAsServer,
@@ -77,8 +77,7 @@ impl Dialer {
         address: &ConnectionAddr,
         command: &Cmd,
     ) -> Result<Socket> {
-        let connect =
-            |protocol| self.open_within_timeout(address, Peer::Sentinel(login, protocol), None);
+        let connect = |protocol| self.open_peer(address, Peer::Sentinel(login, protocol), None);
         // RESP3 is preferred, since the response to its `HELLO` shows why a client is rejected.
         let socket = match connect(ProtocolVersion::RESP3).await {
             // Redis 5 has no `HELLO`.
@@ -94,7 +93,7 @@ impl Dialer {
         Ok(socket)
     }
 
-    pub(super) async fn login_for(&self, peer: Peer) -> Result<RedisConnectionInfo> {
+    pub(crate) async fn login_for(&self, peer: Peer) -> Result<RedisConnectionInfo> {
         let Peer::Sentinel(choice, protocol) = peer else { return self.server_login().await };
         let login = match (choice, &self.sentinel_credentials) {
             // A Sentinel has no databases to select.
@@ -108,7 +107,7 @@ impl Dialer {
     }
 
     /// The login for a server, with the current credentials.
-    pub(super) async fn server_login(&self) -> Result<RedisConnectionInfo> {
+    async fn server_login(&self) -> Result<RedisConnectionInfo> {
         let from_url = self.url_settings.redis_settings().clone();
         let Some(provider) = &self.credentials else { return Ok(from_url) };
 

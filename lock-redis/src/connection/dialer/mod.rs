@@ -1,14 +1,12 @@
 //! Opens sockets to the servers of a backend, with its login, certificates and timeouts.
 //!
-//! [`Dialer::open`] fetches the credentials ([`login`]), connects through the [`Transport`], and
-//! gives the socket a failure detector. If the socket later falls silent, that detector uses the
-//! dialer again: first for a [knock](knocks), a cheap test without a handshake, and then for a
-//! probe on a second connection.
-//!
-//! The dialer remembers what connections and knocks have shown, such as the best round trip.
-//! `node/connector` decides from that when to dial again.
+//! [`Dialer::open`] has two steps: it fetches the [`login`], and runs [`Dialer::connect`] within
+//! the `connection_timeout`. Each socket gets a failure detector, which tests the server's
+//! [`liveness`] if the socket falls silent, first with a *knock*: a few bytes on a new connection.
+//! What connections and knocks have shown is kept in the [`history`].
 
-mod knocks;
+mod history;
+mod liveness;
 mod login;
 
 use std::{
@@ -17,10 +15,10 @@ use std::{
     time::Duration,
 };
 
-use futures::future::{BoxFuture, pending};
+use futures::future::BoxFuture;
 use leasehold::{
     __internal::{Mutex, with_clock},
-    Result, Runtime, observe,
+    Result, Runtime,
     runtime::SystemClock,
 };
 use leasehold_net::{
@@ -32,14 +30,14 @@ use redis::{
 };
 use tokio::sync::mpsc;
 
-pub(crate) use self::knocks::KnockSupport;
 use self::{
-    knocks::KnockHistory,
-    login::{Peer, SentinelLogin, split_login},
+    history::History,
+    login::{SentinelLogin, split_login},
 };
+pub(crate) use self::{history::KnockSupport, login::Peer};
 use super::{
-    commands::Commands, ended::Closed, first_contact::FirstContact, probing::responds_to_probe,
-    socket::Socket, tcp, transport::Transport,
+    commands::Commands, ended::Closed, first_contact::FirstContact, socket::Socket, tcp,
+    transport::Transport,
 };
 use crate::{
     config::RedisConfig,
@@ -59,7 +57,7 @@ const SIDECAR_SETUP_TIME: Duration = Duration::from_millis(400);
 /// Received pub/sub messages. The channel closes when the connection ends.
 pub(crate) type Messages = mpsc::UnboundedReceiver<Msg>;
 
-/// The settings and observations that all connections of a backend share.
+/// Opens the sockets of one backend.
 pub(crate) struct Dialer {
     /// The settings from the URL, with its first address.
     url_settings: ConnectionInfo,
@@ -82,9 +80,7 @@ pub(crate) struct Dialer {
     pub(crate) first_contact: FirstContact,
     /// Whether each connection costs the server a TLS handshake.
     has_costly_handshakes: bool,
-    /// The round trip during the fastest setup of a connection to a server, if there was one.
-    best_round_trip: Mutex<Option<Duration>>,
-    pub(crate) knocks: KnockHistory,
+    pub(crate) history: History,
     held_leases: Weak<dyn HeldLeases>,
     weak_self: Weak<Self>,
 }
@@ -99,8 +95,9 @@ impl Dialer {
         let sentinel_credentials = config.sentinel_credentials()?;
 
         let is_tls = matches!(url_settings.addr(), ConnectionAddr::TcpTls { .. });
-        // The simulator charges a handshake for each connection, so it counts as TLS.
-        let has_costly_handshakes = is_tls || config.machine.is_some();
+        // The simulator charges a handshake for each connection, as TLS does.
+        let is_simulated = config.machine.is_some();
+        let has_costly_handshakes = is_tls || is_simulated;
         // A connection without TLS may lead to a sidecar.
         let knock_allowance =
             if has_costly_handshakes { Duration::ZERO } else { SIDECAR_SETUP_TIME };
@@ -121,8 +118,7 @@ impl Dialer {
             real_time: with_real_clock(config.runtime.clone()),
             first_contact: FirstContact::new(step_timeout, is_tls, &config.runtime),
             has_costly_handshakes,
-            best_round_trip: Mutex::default(),
-            knocks: KnockHistory::default(),
+            history: History::default(),
             held_leases,
             weak_self: Weak::clone(weak_self),
         }))
@@ -134,17 +130,84 @@ impl Dialer {
         address: &ConnectionAddr,
         messages: Option<mpsc::UnboundedSender<Msg>>,
     ) -> Result<Socket> {
-        self.open_within_timeout(address, Peer::Server, messages).await
+        self.open_peer(address, Peer::Server, messages).await
     }
 
-    /// Fetches the credentials, and returns the rest of [`open`](Self::open) without a timeout.
-    pub(crate) async fn prepare(
+    /// Like [`open`](Self::open), for a server or a Sentinel.
+    fn open_peer<'a>(
+        &'a self,
+        address: &'a ConnectionAddr,
+        peer: Peer,
+        messages: Option<mpsc::UnboundedSender<Msg>>,
+    ) -> BoxFuture<'a, Result<Socket>> {
+        Box::pin(async move {
+            let login = self.login_for(peer).await?;
+            let password = login.password().unwrap_or_default().to_owned();
+            let connecting = self.connect(address.clone(), peer, login, messages);
+            let result = self.within_timeout(connecting).await?;
+            result.map_err(|error| self.explain_wrong_password(error, &password))
+        })
+    }
+
+    /// Runs `connecting`, and fails if that exceeds the `connection_timeout`.
+    pub(crate) async fn within_timeout<F: Future + Send>(
+        &self,
+        connecting: F,
+    ) -> Result<F::Output> {
+        self.connection_timeout.connect(self.runtime.clock(), connecting).await.ok_or_else(|| {
+            let timeout = self.connection_timeout.get();
+            let may_lack_tls = self.is_tls() && !self.history.has_connected();
+            let hint = if may_lack_tls { "; a port without TLS needs `redis://`" } else { "" };
+            unavailable(format!("no connection within the connection_timeout of {timeout:?}{hint}"))
+        })
+    }
+
+    /// Runs the handshake without a timeout, and reports its progress to [`FirstContact`].
+    pub(crate) fn connect(
         &self,
         address: ConnectionAddr,
+        peer: Peer,
+        login: RedisConnectionInfo,
         messages: Option<mpsc::UnboundedSender<Msg>>,
-    ) -> Result<BoxFuture<'_, Result<Socket>>> {
-        let login = self.server_login().await?;
-        Ok(self.open_without_timeout(address, Peer::Server, login, messages))
+    ) -> BoxFuture<'_, Result<Socket>> {
+        Box::pin(async move {
+            let connecting = pin!(self.handshake(address, peer, login, messages));
+            self.first_contact.track_steps(connecting).await.map_err(error::connecting)
+        })
+    }
+
+    /// Connects the transport, starts the socket's task, and completes the login.
+    async fn handshake(
+        &self,
+        address: ConnectionAddr,
+        peer: Peer,
+        login: RedisConnectionInfo,
+        messages: Option<mpsc::UnboundedSender<Msg>>,
+    ) -> RedisResult<Socket> {
+        let (login, remaining_login_commands) = split_login(login);
+        let (closed, push_handler) = Closed::new(messages);
+        let mut config = driver_config();
+        // Only an old Sentinel gets RESP2, which has no push messages.
+        if login.protocol().supports_resp3() {
+            config = config.set_push_sender(push_handler);
+        }
+        let info = self.url_settings.clone().set_addr(address.clone()).set_redis_settings(login);
+
+        let began = self.real_time.now();
+        let (connection, driver) = self.transport.connect(info, config).await?;
+        // Connecting has taken two round trips or more.
+        let round_trip = self.real_time.now().since(began) / 2;
+        let commands = Commands::new(connection, self.new_detector(round_trip), &self.real_time);
+        if matches!(peer, Peer::Server) {
+            self.history.record_connection(&address, round_trip);
+        }
+
+        let found_dead = self.until_dead(commands.clone(), address, peer);
+        let socket = Socket::new(commands, closed, driver, found_dead, &self.runtime);
+        for command in &remaining_login_commands {
+            socket.commands.query_without_timeout(command).await?;
+        }
+        Ok(socket)
     }
 
     pub(crate) fn is_tls(&self) -> bool {
@@ -157,11 +220,7 @@ impl Dialer {
         // A timeout that the application has set is always respected.
         let has_default_timeout = matches!(self.connection_timeout, Timeout::Default(_));
         // Before the first connection, a handshake may hang because the port has no TLS.
-        self.has_costly_handshakes && has_default_timeout && self.has_connected()
-    }
-
-    fn has_connected(&self) -> bool {
-        self.best_round_trip.lock().is_some()
+        self.has_costly_handshakes && has_default_timeout && self.history.has_connected()
     }
 
     /// Sets the client name of a new connection, and reads the server's `INFO`.
@@ -177,83 +236,8 @@ impl Dialer {
         }
     }
 
-    /// Connects and logs in, within the `connection_timeout`.
-    fn open_within_timeout<'a>(
-        &'a self,
-        address: &'a ConnectionAddr,
-        peer: Peer,
-        messages: Option<mpsc::UnboundedSender<Msg>>,
-    ) -> BoxFuture<'a, Result<Socket>> {
-        Box::pin(async move {
-            let login = self.login_for(peer).await?;
-            let password = login.password().unwrap_or_default().to_owned();
-            let connecting = self.open_without_timeout(address.clone(), peer, login, messages);
-            let result = self.within_timeout(connecting).await?;
-            result.map_err(|error| self.explain_wrong_password(error, &password))
-        })
-    }
-
-    /// Runs `connecting`, and fails if that exceeds the `connection_timeout`.
-    pub(crate) async fn within_timeout<F: Future + Send>(
-        &self,
-        connecting: F,
-    ) -> Result<F::Output> {
-        self.connection_timeout.connect(self.runtime.clock(), connecting).await.ok_or_else(|| {
-            let timeout = self.connection_timeout.get();
-            let may_lack_tls = self.is_tls() && !self.has_connected();
-            let hint = if may_lack_tls { "; a port without TLS needs `redis://`" } else { "" };
-            unavailable(format!("no connection within the connection_timeout of {timeout:?}{hint}"))
-        })
-    }
-
-    /// Connects with this login, and reports each step to [`FirstContact`].
-    fn open_without_timeout(
-        &self,
-        address: ConnectionAddr,
-        peer: Peer,
-        login: RedisConnectionInfo,
-        messages: Option<mpsc::UnboundedSender<Msg>>,
-    ) -> BoxFuture<'_, Result<Socket>> {
-        Box::pin(async move {
-            let connecting = pin!(self.connect_and_log_in(address, peer, login, messages));
-            self.first_contact.track_steps(connecting).await.map_err(error::connecting)
-        })
-    }
-
-    async fn connect_and_log_in(
-        &self,
-        address: ConnectionAddr,
-        peer: Peer,
-        login: RedisConnectionInfo,
-        messages: Option<mpsc::UnboundedSender<Msg>>,
-    ) -> RedisResult<Socket> {
-        let (login, remaining_login_commands) = split_login(login);
-        let (closed, push_handler) = Closed::new(messages);
-        let mut config = driver_config();
-        if login.protocol().supports_resp3() {
-            config = config.set_push_sender(push_handler);
-        }
-        let info = self.url_settings.clone().set_addr(address.clone()).set_redis_settings(login);
-
-        let began = self.real_time.now();
-        let (connection, driver) = self.transport.connect(info, config).await?;
-        // Connecting has taken two round trips or more.
-        let round_trip = self.real_time.now().since(began) / 2;
-        let commands = Commands::new(connection, self.new_detector(round_trip), &self.real_time);
-        if matches!(peer, Peer::Server) {
-            self.record_connection(&address, round_trip);
-        }
-
-        let found_dead = self.until_dead(commands.clone(), address, peer);
-        let socket = Socket::new(commands, closed, driver, found_dead, &self.runtime);
-        for command in &remaining_login_commands {
-            socket.commands.query_without_timeout(command).await?;
-        }
-        Ok(socket)
-    }
-
     fn new_detector(&self, round_trip: Duration) -> FailureDetector {
-        let best_round_trip = *self.best_round_trip.lock();
+        let best_round_trip = self.history.best_round_trip();
         // If this handshake was stuck in a backlog, `round_trip` overstates the server's distance.
         let earlier_round_trip = if self.keeps_slow_handshake() { best_round_trip } else { None };
         let detector = FailureDetector::new(self.response_timeout)
@@ -262,47 +246,6 @@ impl Dialer {
             .with_earlier_round_trip(earlier_round_trip);
         detector.note_latency(round_trip);
         detector
-    }
-
-    fn record_connection(&self, address: &ConnectionAddr, round_trip: Duration) {
-        // A refused or closed knock describes only the outage that has just ended.
-        if self.knocks.get(address) != KnockSupport::Responds {
-            self.knocks.forget(address);
-        }
-
-        let mut best = self.best_round_trip.lock();
-        *best = Some(best.map_or(round_trip, |best| best.min(round_trip)));
-    }
-
-    /// Completes when another connection to the same address has shown that this one is dead.
-    fn until_dead(
-        &self,
-        commands: Commands,
-        address: ConnectionAddr,
-        peer: Peer,
-    ) -> BoxFuture<'static, ()> {
-        let dialer = self.weak_self.upgrade();
-        Box::pin(async move {
-            let Some(dialer) = dialer else { return pending().await };
-            let detector = commands.detector();
-            let probe = || dialer.responds_elsewhere(&address, peer, detector);
-            detector.until_dead(dialer.real_time.clock(), probe).await;
-            observe::debug!(server = %address, "a connection is silent, and another answers: replacing it");
-        })
-    }
-
-    /// Whether the address responds on a new connection, while that of `detector` is silent. The
-    /// probe costs a handshake, so it follows only if a knock shows that the server is not busy.
-    async fn responds_elsewhere(
-        &self,
-        address: &ConnectionAddr,
-        peer: Peer,
-        detector: &FailureDetector,
-    ) -> bool {
-        let runtime = &self.real_time;
-        let is_worth_probing = detector.await_knock(runtime.clock(), self.knock(address)).await;
-        let dial = || self.open_within_timeout(address, peer, None);
-        is_worth_probing && responds_to_probe(dial, detector, runtime).await
     }
 }
 

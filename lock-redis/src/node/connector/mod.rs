@@ -1,21 +1,19 @@
 //! [`Connector`] finds one server at its current address, and opens sockets to it.
 //!
 //! This file covers the first step of a connection, the *dial*: look up the address, connect, and
-//! log in. It also tests whether a silent server is alive ([`Connector::knock`]), and has accessors
-//! for the settings and the state that all connections to the server share.
+//! log in.
 //!
 //! - [`setup`] has the remaining steps, and the methods that return finished connections.
 //! - [`redial`] decides when to dial again while a dial hangs.
+//! - [`stall`] tests whether a silent server is alive.
 
 mod redial;
 mod setup;
+mod stall;
 
 use std::{
     fmt,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -24,12 +22,11 @@ use leasehold::{
     __internal::{Mutex, Opaque, timeout},
     Error, Result, Runtime,
 };
-use leasehold_net::{PROBE_DELAY, PROMPT_REACTION};
 use redis::{ConnectionAddr, Msg};
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use self::setup::Dialing;
-use super::{admission::Admission, link::Link, resolver::Resolver, state::ServerState};
+use super::{admission::Admission, resolver::Resolver, state::ServerState};
 use crate::{
     config::{RedisConfig, ScriptPath, Stores},
     connection::{Address, Dialer, Moved, ServerClock, Socket},
@@ -91,6 +88,7 @@ impl Connector {
 
         // Outside of a Cluster, the only server counts as shard 0.
         let shard = shard.unwrap_or_default();
+        // The resolver can also ask a majority of the Sentinels or primaries who the primary is.
         let majority = Arc::clone(&resolver);
         let database = config.database()?;
         let registration =
@@ -114,7 +112,7 @@ impl Connector {
         })))
     }
 
-    /// Finds the server, connects, and logs in.
+    /// Updates the server's address, and then dials it.
     fn dial(&self, purpose: Purpose) -> BoxFuture<'_, Result<Dialed>> {
         Box::pin(async move {
             if !self.runtime().can_spawn() {
@@ -123,12 +121,12 @@ impl Connector {
             }
 
             self.find_server().await?;
-            self.open(purpose).await
+            self.dial_last_address(purpose).await
         })
     }
 
     /// Connects to the last known address, and logs in.
-    pub(super) async fn open(&self, purpose: Purpose) -> Result<Dialed> {
+    pub(super) async fn dial_last_address(&self, purpose: Purpose) -> Result<Dialed> {
         let (address, moved) = self.address().watch();
         let socket = self.0.dialer.open(&address, purpose.into_message_sender()).boxed().await?;
         Ok(Dialed { address, moved, socket })
@@ -163,50 +161,13 @@ impl Connector {
         self.registration().is_some_and(|registration| registration.is_holding())
     }
 
-    /// Sends a *knock*: a few bytes on a new connection without a handshake, which show whether the
-    /// server reacts at all. Returns the reaction time, or `None` if `limit` passes first.
-    pub(crate) async fn knock(&self, limit: Duration) -> Option<Duration> {
-        let dialer = &self.0.dialer;
-        let address = self.address().get();
-        timeout(dialer.real_time.clock(), limit, dialer.knock(&address)).await
-    }
-
-    /// Waits while the server is *stalled*: it is alive, but holds back the command that was just
-    /// sent on `link`, as in a pause of writes. For a dead server, this ends about when the
-    /// response is overdue.
-    pub(super) fn wait_while_stalled<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let runtime = &self.0.dialer.real_time;
-            let detector = link.commands().detector();
-            let round_trip = detector.round_trip();
-
-            // Knock once the response is slightly late. The failure detector would do that only
-            // when the response is overdue. The sleep and the knock's limit add up to three round
-            // trips and one `PROBE_DELAY`.
-            runtime.sleep(round_trip + PROMPT_REACTION).await;
-            let limit = round_trip * 2 + PROBE_DELAY - PROMPT_REACTION;
-            let is_server_alive = self.knock(limit).await.is_some();
-            if !is_server_alive {
-                return;
-            }
-
-            // The failure detector needs this long to diagnose a stall.
-            runtime.sleep(PROBE_DELAY * 3).await;
-            while detector.is_stalled(runtime.now()) {
-                runtime.sleep(PROBE_DELAY).await;
-            }
-        })
-    }
-
-    /// Whether an attempt has found the server slowly loading its data, and none has succeeded
-    /// since.
-    pub(crate) fn awaits_loading(&self) -> bool {
-        self.0.server.is_loading.load(Ordering::Relaxed)
-    }
-
     /// The server's current address.
     pub(crate) fn address(&self) -> &Address {
         &self.0.server.address
+    }
+
+    pub(super) fn server(&self) -> &ServerState {
+        &self.0.server
     }
 
     pub(super) fn dialer(&self) -> &Dialer {
@@ -221,24 +182,8 @@ impl Connector {
         self.0.server.registration.as_ref()
     }
 
-    /// Sets the hash tag of this Cluster node's own keys. The node must own the slot of `number`.
-    pub(crate) fn set_hash_tag(&self, number: usize) {
-        let mut keyspace = self.0.server.keyspace.lock();
-        *keyspace = keyspace.on_node(number);
-    }
-
-    /// Whether records without a Redis TTL were written in bulk since this was last called.
-    pub(super) fn take_wrote_in_bulk(&self) -> bool {
-        self.0.server.wrote_in_bulk.swap(false, Ordering::Relaxed)
-    }
-
     pub(crate) fn runtime(&self) -> &Runtime {
         &self.0.dialer.runtime
-    }
-
-    /// Whether a call without a deadline [waits through a stall](Self::wait_while_stalled).
-    pub(super) fn outwaits_stalls(&self) -> bool {
-        self.0.dialer.outwaits_stalls
     }
 
     pub(super) fn response_timeout(&self) -> Duration {

@@ -73,6 +73,7 @@ impl Connector {
                 }
             };
             let dial_time = dialer.real_time.now().since(began);
+            // Locks depend on this connection, so a stall must be counted as a failed attempt.
             socket.commands.detector().count_stalls();
 
             // Verify.
@@ -95,10 +96,9 @@ impl Connector {
                     &dialer.runtime,
                 )
             };
-            let (connection, settings) =
-                admission.admit(&info, &keyspace, connection_with).boxed().await?;
-            let queue = SendQueue::start(&connection, server, &settings, *script_path, dialer);
-            let link = Link::new(connection, settings, queue, Arc::clone(server));
+            let admitted = admission.admit(&info, &keyspace, connection_with).boxed().await?;
+            let queue = SendQueue::start(&admitted, server, *script_path, dialer);
+            let link = Link::new(admitted, queue, Arc::clone(server));
 
             // Enter the epoch. No operation gets the connection before this has succeeded.
             if let Err(error) = self.enter_epoch_with_retries(&link, &info).boxed().await {
@@ -153,7 +153,7 @@ impl Connector {
     async fn enter_epoch_with_retries(&self, link: &Link, info: &ServerInfo) -> Result<()> {
         let runtime = self.runtime();
         let until = runtime.now() + CONFIRMATION_TIME;
-        // A new connection relies on no earlier heartbeat.
+        // A new connection relies on no earlier heartbeat, so it ignores those of any time.
         let ignore_heartbeats_until = Timestamp::MAX;
         loop {
             let unconfirmed = match link.enter_epoch(info, ignore_heartbeats_until).await {
@@ -162,6 +162,7 @@ impl Connector {
             };
 
             runtime.sleep(PROMPT_ROUND_TRIP).await;
+            // If the primary has moved again, this ends the connection.
             self.find_server().await?;
             if link.has_ended() || runtime.now() >= until {
                 return Err(unconfirmed);

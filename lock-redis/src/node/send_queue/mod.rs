@@ -12,6 +12,7 @@ mod group;
 mod operation;
 mod script_call;
 mod sender;
+mod window;
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ use self::{
     operation::{Operation, Script},
     sender::Sender,
 };
-use super::{settings::ServerSettings, state::ServerState};
+use super::{admission::Admitted, state::ServerState};
 use crate::{
     args::{ReleaseArgs, ReleaseKind},
     config::ScriptPath,
@@ -50,21 +51,21 @@ pub(crate) struct SendQueue {
 impl SendQueue {
     /// Creates the queue, and starts its sender in the task of the connection's socket.
     pub(super) fn start(
-        connection: &Connection,
+        admitted: &Admitted,
         server: &Arc<ServerState>,
-        settings: &ServerSettings,
         script_path: ScriptPath,
         dialer: &Dialer,
     ) -> Self {
+        let connection = &admitted.connection;
         let backlog = Arc::new(Backlog::new(dialer.response_timeout.get(), script_path));
         let sender = Sender {
             backlog: Arc::clone(&backlog),
             connection: connection.clone(),
             server: Arc::clone(server),
-            allows_bulk: settings.allows_bulk,
+            allows_bulk: admitted.allows_bulk,
             outbox: Outbox::default(),
         };
-        connection.host(Box::pin(sender.run()));
+        connection.run_in_socket_task(Box::pin(sender.run()));
 
         let real_time = dialer.real_time.clone();
         Self { backlog, connection: connection.clone(), script_path, real_time }
@@ -152,7 +153,7 @@ impl SendQueue {
 
 impl Drop for SendQueue {
     fn drop(&mut self) {
-        self.backlog.close();
+        self.backlog.begin_draining();
     }
 }
 

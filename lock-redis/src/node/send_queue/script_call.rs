@@ -13,10 +13,11 @@ use futures::{
 use leasehold::Timestamp;
 
 use super::{
-    backlog::{Backlog, Entry, Load, MAX_LIGHT_LOAD, Packing},
+    backlog::{Backlog, Entry, Packing},
     group,
     operation::{Operation, ResponseFuture},
     sender::Sender,
+    window::{Load, MAX_LIGHT_LOAD},
 };
 use crate::{args::Record, scripts::Op};
 

@@ -11,21 +11,15 @@
 //! times the reaction. [`Redial::run`] starts one dial, and then knocks periodically. Each knock
 //! that indicates a successor adds a dial, and the first dial to end decides the result.
 //!
-//! Normally any quick reaction indicates a successor, and the `connection_timeout` ends the
-//! reconnection. If the backend [keeps slow handshakes](Dialer::keeps_slow_handshake), [`evidence`]
-//! judges the knocks more strictly, and [`slow_handshake`] continues a dial after its timeouts.
+//! The [`Strategy`] decides which knocks count, and what a timeout does.
 //! "A hanging dial is kept" in `docs/internals/protocol.md` has a table of all rules.
 
 mod evidence;
 mod slow_handshake;
 
-use std::{future::pending, pin::pin, time::Duration};
+use std::{future::pending, time::Duration};
 
-use futures::{
-    FutureExt as _, StreamExt as _,
-    future::{BoxFuture, select},
-    stream::FuturesUnordered,
-};
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use leasehold::{
     __internal::{Mutex, timeout},
     Error, Result, Timestamp,
@@ -39,14 +33,23 @@ use crate::connection::Dialer;
 /// Receives each timeout after which a reconnection continues.
 pub(crate) type OnTimeout<'a> = &'a (dyn Fn(&Error) + Sync);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Strategy {
+    /// Any quick reaction indicates a successor, and the `connection_timeout` ends the
+    /// reconnection.
+    Plain,
+    /// For servers where a backlog is possible: [`evidence`] judges the knocks more strictly, and
+    /// [`slow_handshake`] continues a dial after its timeouts.
+    KeepSlowHandshake,
+}
+
 /// The dials of one reconnection. The first to end decides the result.
 pub(super) struct Redial<'a> {
     connector: &'a Connector,
     dialer: &'a Dialer,
     purpose: Purpose,
     on_timeout: OnTimeout<'a>,
-    /// The value of [`Dialer::keeps_slow_handshake`] when the reconnection began.
-    keeps_slow_handshake: bool,
+    strategy: Strategy,
     began: Timestamp,
     evidence: Mutex<Evidence>,
 }
@@ -58,12 +61,17 @@ impl<'a> Redial<'a> {
         on_timeout: OnTimeout<'a>,
     ) -> Self {
         let dialer = connector.dialer();
+        let strategy = if dialer.keeps_slow_handshake() {
+            Strategy::KeepSlowHandshake
+        } else {
+            Strategy::Plain
+        };
         Self {
             connector,
             dialer,
             purpose,
             on_timeout,
-            keeps_slow_handshake: dialer.keeps_slow_handshake(),
+            strategy,
             began: dialer.runtime.now(),
             evidence: Mutex::default(),
         }
@@ -86,23 +94,24 @@ impl<'a> Redial<'a> {
     /// The time until the next knock. With slow handshakes, the second knock comes early by a
     /// random amount, so that the clients of a server don't knock and dial in step.
     fn knock_delay(&self, knocks_so_far: u32) -> Duration {
-        if self.keeps_slow_handshake && knocks_so_far == 1 {
+        if self.strategy == Strategy::KeepSlowHandshake && knocks_so_far == 1 {
             return self.knock_interval().mul_f64(self.dialer.runtime.entropy().unit());
         }
         self.knock_interval()
     }
 
     const fn knock_interval(&self) -> Duration {
-        if self.is_urgent() { DIAL_INTERVAL } else { self.dialer.connection_timeout.get() }
+        if self.may_reclaim_leases() { DIAL_INTERVAL } else { self.dialer.connection_timeout.get() }
     }
 
-    /// Leases are reclaimed on a connection for commands, so a subscription is not urgent.
-    const fn is_urgent(&self) -> bool {
+    /// Leases are reclaimed on a connection for commands, so only that is urgent. A subscription
+    /// can wait.
+    const fn may_reclaim_leases(&self) -> bool {
         matches!(self.purpose, Purpose::Commands)
     }
 
-    /// Dials at once. A failure of this dial cancels all others, so it is held back while a later
-    /// one is about to reach a successor. That server's quarantine leaves no time to start over.
+    /// Dials at once. A failure would cancel all other dials, so the failure is delayed while one
+    /// of them is about to reach a successor, whose quarantine leaves no time to start over.
     async fn first_dial(&self) -> Result<Dialed> {
         let result = self.dial_now().await;
         let successor_expected_by = self.successor_expected_by();
@@ -116,30 +125,29 @@ impl<'a> Redial<'a> {
 
     /// Dials without waiting for a knock.
     fn dial_now(&self) -> BoxFuture<'_, Result<Dialed>> {
-        Box::pin(async {
-            if !self.keeps_slow_handshake {
-                return self.connector.dial(self.purpose.clone()).await;
-            }
-
-            self.connector.find_server().await?;
-            let endless_test = pin!(self.test_knock_support());
-            let dialing = pin!(self.dial_through_timeouts());
-            let (result, _test) = select(endless_test, dialing).await.factor_first();
-            result
-        })
+        match self.strategy {
+            Strategy::Plain => self.connector.dial(self.purpose.clone()),
+            Strategy::KeepSlowHandshake => self.dial_and_keep_handshake().boxed(),
+        }
     }
 
     /// Knocks, and dials if the reaction indicates a successor. Otherwise this never returns, and
     /// so leaves the result to the other dials.
     async fn knock_and_dial(&self) -> Result<Dialed> {
         self.connector.find_server().await?;
-        if self.keeps_slow_handshake {
-            if self.knock_indicates_successor().await {
-                let handshake = self.begin_handshake().await?;
-                return handshake.await;
+        match self.strategy {
+            Strategy::Plain => {
+                let has_reacted_quickly = self.connector.knock(PROBE_DELAY).await.is_some();
+                if has_reacted_quickly {
+                    return self.connector.dial_last_address(self.purpose.clone()).await;
+                }
             }
-        } else if self.connector.knock(PROBE_DELAY).await.is_some() {
-            return self.connector.open(self.purpose.clone()).await;
+            Strategy::KeepSlowHandshake => {
+                if self.knock_indicates_successor().await {
+                    let dial = self.begin_recorded_dial().await?;
+                    return dial.await;
+                }
+            }
         }
         pending().await
     }

@@ -5,18 +5,12 @@
 //!
 //! The address may instead have moved to a *successor*, a new primary. A *knock*, a few bytes on a
 //! new connection, usually reveals that. But some proxies ignore knocks, so a dial is also added
-//! after a number of timeouts. That number depends on whether knocks work at the address.
+//! after a number of timeouts. That number depends on whether knocks work at the address, which
+//! is tested beside the dial.
 
-use std::{
-    future::{pending, poll_fn},
-    time::Duration,
-};
+use std::{pin::pin, time::Duration};
 
-use futures::{
-    FutureExt as _, StreamExt as _,
-    future::{BoxFuture, select},
-    stream::FuturesUnordered,
-};
+use futures::future::{Either, select};
 use leasehold::Result;
 
 use super::{Dialed, Redial};
@@ -40,10 +34,22 @@ const TIMEOUTS_IF_KNOCKS_WORK: u32 = 4;
 const DEFAULT_LEASE_TTL: Duration = Duration::from_secs(30);
 
 impl Redial<'_> {
+    /// Finds the server and dials it, with a test of knocks in the background.
+    pub(super) async fn dial_and_keep_handshake(&self) -> Result<Dialed> {
+        self.connector.find_server().await?;
+        // The test can't wait until it is needed: its knock would queue behind the whole backlog.
+        let testing = pin!(self.test_knock_support());
+        let dialing = pin!(self.dial_through_timeouts());
+        match select(testing, dialing).await {
+            Either::Left(((), dialing)) => dialing.await,
+            Either::Right((result, _testing)) => result,
+        }
+    }
+
     /// Dials, and reports each timeout instead of failing. If a successor becomes likely, this
-    /// races the handshake against a new dial.
-    pub(super) async fn dial_through_timeouts(&self) -> Result<Dialed> {
-        let mut handshake = self.begin_handshake().await?;
+    /// races the handshake against a recursive call, which may add a further dial in turn.
+    async fn dial_through_timeouts(&self) -> Result<Dialed> {
+        let mut handshake = self.begin_recorded_dial().await?;
         let mut timeouts = 0;
         loop {
             let timed_out = match self.dialer.within_timeout(&mut handshake).await {
@@ -52,7 +58,7 @@ impl Redial<'_> {
             };
             if self.elapsed() >= MAX_REDIAL_TIME {
                 // The address may have moved behind a proxy that ignores knocks.
-                self.dialer.knocks.forget(&self.connector.address().get());
+                self.dialer.history.forget_knocks(&self.connector.address().get());
                 return Err(timed_out);
             }
             if self.dial_count() >= MAX_DIALS {
@@ -62,7 +68,8 @@ impl Redial<'_> {
             (self.on_timeout)(&timed_out);
             timeouts += 1;
             if self.has_moved() || self.should_dial_after(timeouts) {
-                let (result, _slower) = select(handshake, self.dial_now()).await.factor_first();
+                let recursive_call = self.dial_now();
+                let (result, _slower) = select(handshake, recursive_call).await.factor_first();
                 return result;
             }
         }
@@ -70,62 +77,39 @@ impl Redial<'_> {
 
     /// Whether this many timeouts of one handshake justify another dial.
     fn should_dial_after(&self, timeouts: u32) -> bool {
-        match self.dialer.knocks.get(&self.connector.address().get()) {
+        match self.dialer.history.knock_support(&self.connector.address().get()) {
             // No knock has ever had a reaction, so only a dial can find a successor in time.
-            KnockSupport::Unknown if self.is_urgent() => true,
+            KnockSupport::Unknown if self.may_reclaim_leases() => true,
+            // At most the port has reacted, by refusing or closing the connection.
             KnockSupport::Unknown | KnockSupport::Refused | KnockSupport::Closed => {
                 timeouts >= TIMEOUTS_IF_KNOCKS_UNPROVEN
             }
             // Knocks can still miss a successor, which matters only while leases can be saved.
-            KnockSupport::Responds => self.may_save_leases() && timeouts >= TIMEOUTS_IF_KNOCKS_WORK,
+            KnockSupport::Responds => {
+                self.has_leases_at_risk() && timeouts >= TIMEOUTS_IF_KNOCKS_WORK
+            }
         }
     }
 
-    fn may_save_leases(&self) -> bool {
-        if !self.is_urgent() {
-            return false;
-        }
-        // A dial would then only add to the backlog.
-        let is_long_backlog = self.elapsed() >= DEFAULT_LEASE_TTL && self.is_server_slow();
-        !is_long_backlog
+    /// Whether leases may depend on this reconnection. If the server has been slow for so long that
+    /// they have expired, a dial would only add to its backlog.
+    fn has_leases_at_risk(&self) -> bool {
+        self.may_reclaim_leases() && (self.elapsed() < DEFAULT_LEASE_TTL || !self.has_seen_delays())
     }
 
     fn elapsed(&self) -> Duration {
         self.dialer.runtime.now().since(self.began)
     }
 
-    /// Knocks, so that the dialer learns whether the address responds to knocks, and then never
-    /// returns. This runs beside a dial, since a later knock would queue behind the whole backlog.
-    pub(super) async fn test_knock_support(&self) -> Result<Dialed> {
+    /// Knocks, so that the dialer learns whether the address responds to knocks.
+    async fn test_knock_support(&self) {
         let address = self.connector.address().get();
-        match self.dialer.knocks.get(&address) {
+        match self.dialer.history.knock_support(&address) {
             KnockSupport::Unknown | KnockSupport::Refused => {
                 self.dialer.knock(&address).await;
             }
             // If the peer closes every connection, a knock would only double its load.
             KnockSupport::Closed | KnockSupport::Responds => {}
         }
-        pending().await
-    }
-
-    /// Fetches the credentials, and returns a handshake with the current address. That has no
-    /// timeout, and records its progress as [evidence](super::evidence).
-    pub(super) async fn begin_handshake(&self) -> Result<BoxFuture<'_, Result<Dialed>>> {
-        let (address, moved) = self.connector.address().watch();
-        let messages = self.purpose.clone().into_message_sender();
-        let mut connecting = self.dialer.prepare(address.clone(), messages).await?;
-        self.record_dial(address.clone());
-        let began = self.dialer.real_time.now();
-
-        let recording_steps = poll_fn(move |context| {
-            self.record_dial_step(began);
-            connecting.poll_unpin(context)
-        });
-        // A `FuturesUnordered` polls a future only if that was woken, and not whenever its task
-        // is. So each poll after the first means that the dial has received something.
-        let mut polled_when_woken = FuturesUnordered::from_iter([recording_steps]);
-        Ok(Box::pin(async move {
-            Ok(Dialed { address, moved, socket: polled_when_woken.select_next_some().await? })
-        }))
     }
 }
