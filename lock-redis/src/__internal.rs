@@ -10,7 +10,7 @@ pub use crate::config::{Machine, Socket};
 
 /// Adapts a configuration for the CLI, whose flags determine how long it waits.
 pub const fn for_the_command(mut config: RedisConfig) -> RedisConfig {
-    // `connect` waits only for the shortest kind of quarantine.
+    // `connect` returns without waiting for a long quarantine to end.
     config.outlasts_quarantine = false;
     // A call waits out a pause of the server's writes, unless the user has set a timeout.
     config.outwaits_stalls = matches!(config.response_timeout, Timeout::Default(_));
@@ -30,8 +30,9 @@ pub const fn for_queries(config: RedisConfig) -> RedisConfig {
 /// The shortest quarantine that a heartbeat requests.
 pub const SHORTEST_QUARANTINE: Duration = crate::timing::SHORTEST_QUARANTINE;
 
-/// The index of the heartbeat argument that holds the requested quarantine, in µs.
-pub const LEAST_QUARANTINE_INDEX: usize = crate::args::LEAST_QUARANTINE_INDEX;
+/// The index of the heartbeat argument that holds the requested quarantine, in µs. See
+/// `recovery/decisions/heartbeat_args.rs`.
+pub const LEAST_QUARANTINE_INDEX: usize = 6;
 
 /// Makes a configuration use a simulated machine.
 pub fn on_machine(mut config: RedisConfig, machine: Arc<dyn Machine>) -> RedisConfig {

@@ -10,7 +10,7 @@ use crate::{error, reply, scripts::constants::EPOCH_HALF_LEN};
 /// recovery does not, and a flush gives a key two holders.
 const OLDEST_REDIS: Version = Version { major: 6, minor: 2 };
 const OLDEST_VALKEY: Version = Version { major: 7, minor: 2 };
-/// This is compared with `redis_version`, for which every Valkey reports a later version.
+/// The first Redis with script flags. Every Valkey reports a later `redis_version`.
 const FIRST_WITH_SCRIPT_FLAGS: Version = Version { major: 7, minor: 0 };
 
 /// The `INFO` that every new connection reads first, in one round trip.
@@ -66,8 +66,9 @@ impl ServerInfo {
         field(&self.text, "run_id").unwrap_or_default()
     }
 
-    /// The id of the server's epoch, which a restart or a failover changes. Its first half is the
-    /// start of `run_id`, and its second half is the start of `master_replid`.
+    /// The server's current epoch id: the start of `run_id`, and then the start of `master_replid`.
+    /// A restart or a failover changes it. The second half can also change within an epoch: see
+    /// [`stem_of`](Self::stem_of).
     pub(crate) fn epoch_id(&self) -> Option<String> {
         let digits = |name| field(&self.text, name)?.get(..EPOCH_HALF_LEN);
         Some([digits("run_id")?, digits("master_replid")?].concat())
@@ -79,6 +80,7 @@ impl ServerInfo {
     /// the first replica attaches, which does not. So the stem includes the second half of the id
     /// only on a server that was promoted.
     pub(crate) fn stem_of<'a>(&self, id: &'a str) -> &'a str {
+        // This is the offset at which the server stopped being a replica, or -1 if there is none.
         let was_promoted = field(&self.text, "second_repl_offset") != Some("-1");
         if was_promoted { id } else { id.get(..EPOCH_HALF_LEN).unwrap_or(id) }
     }

@@ -1,17 +1,9 @@
 //! The arguments of an acquire: [`AcquireArgs`] for the request, and a [`Ticket`] if it may queue.
-//! [`Dispatch`] lets a cancelled caller withdraw a request that was not sent yet.
 //!
 //! A *record* is the Redis value that holds the state of a lock key. A *claim* is the part of it
 //! that comes from the request: the lease id, the minimum hold and the holder.
 
-use std::{
-    iter,
-    sync::{
-        Arc,
-        atomic::{AtomicU8, Ordering::SeqCst},
-    },
-    time::Duration,
-};
+use std::{iter, sync::Arc, time::Duration};
 
 use leasehold::{
     __internal::hold_outlasts_ttl,
@@ -19,7 +11,7 @@ use leasehold::{
     backend::{AcquireRequest, ResumeRequest},
 };
 
-use super::{micros, push_id, push_number};
+use super::{dispatch::Dispatch, micros, push_id, push_number};
 use crate::{key::Keyspace, scripts::MAX_FAST_TTL};
 
 /// A request, with the arguments of `acquire.lua` that depend only on the request.
@@ -34,6 +26,7 @@ pub(crate) struct AcquireArgs {
     claim_start: usize,
     /// The lease to replace, if these are the arguments of `resume.lua`.
     pub(crate) resumes: Option<LeaseId>,
+    /// Whether the request was sent, or withdrawn by a cancelled caller.
     pub(crate) dispatch: Dispatch,
 }
 
@@ -112,32 +105,6 @@ fn push_claim(text: &mut String, request: &AcquireRequest) {
     request.holder().encode_to(text);
 }
 
-/// Decides the race between the task that sends a request and a caller that cancels it. Whichever
-/// comes first wins.
-#[derive(Debug, Default)]
-pub(crate) struct Dispatch(AtomicU8);
-
-impl Dispatch {
-    const UNSENT: u8 = 0;
-    const SENT: u8 = 1;
-    const WITHDRAWN: u8 = 2;
-
-    /// Marks the request as sent. False if it was withdrawn, and must not be sent.
-    pub(crate) fn send(&self) -> bool {
-        self.0.compare_exchange(Self::UNSENT, Self::SENT, SeqCst, SeqCst) != Err(Self::WITHDRAWN)
-    }
-
-    /// Withdraws the request. False if it was sent already.
-    pub(crate) fn withdraw(&self) -> bool {
-        self.0.compare_exchange(Self::UNSENT, Self::WITHDRAWN, SeqCst, SeqCst) != Err(Self::SENT)
-    }
-
-    /// Undoes a withdrawal, when the caller retries.
-    pub(crate) fn reopen(&self) {
-        let _was_sent = self.0.compare_exchange(Self::WITHDRAWN, Self::UNSENT, SeqCst, SeqCst);
-    }
-}
-
 /// What a waiter's call does with its queue entry, if the key is not granted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TicketKind {
@@ -165,8 +132,8 @@ impl Ticket {
         matches!(self.kind, TicketKind::Leave)
     }
 
-    /// The time left for an entry that must end by `until`, in µs. For the script, zero means that
-    /// the waiter leaves.
+    /// The script's argument for the TTL of an entry that must end by `until`, in µs. The script
+    /// removes the entry if this is zero.
     pub(crate) fn left(&self, until: Timestamp, now: Timestamp) -> u64 {
         match self.kind {
             TicketKind::Stay { ttl } => micros(ttl.min(until.since(now))).max(1),
@@ -174,7 +141,7 @@ impl Ticket {
         }
     }
 
-    /// Appends `<time left> <channel>`, for a call at `now`.
+    /// Appends `<TTL> <channel>`, for a call at `now`.
     pub(crate) fn push(&self, text: &mut String, now: Timestamp) {
         push_number(text, self.left(self.until, now));
         text.push(' ');

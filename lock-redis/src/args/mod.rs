@@ -1,10 +1,11 @@
 //! Encodes acquires and releases as arguments of the scripts. This file has the encoders for single
-//! values, and the position of one heartbeat argument.
+//! values.
 //!
 //! Every lock passes through here, so the `push_*` functions append to one buffer instead of
 //! allocating.
 
 mod acquire;
+mod dispatch;
 mod release;
 
 use core::fmt::NumBuffer;
@@ -17,10 +18,6 @@ pub(crate) use self::{
     release::{AsGranted, Record, ReleaseArgs, ReleaseKind},
 };
 use crate::scripts::constants;
-
-/// The index of the requested quarantine among the arguments of a heartbeat.
-/// The simulator reads that argument too.
-pub(crate) const LEAST_QUARANTINE_INDEX: usize = 6;
 
 /// Converts a duration to microseconds, the unit of the scripts.
 pub(crate) fn micros(duration: Duration) -> u64 {

@@ -37,7 +37,7 @@ pub(crate) struct ReleaseArgs {
     pub(crate) record: Record,
 }
 
-/// The record that a release applies to.
+/// What a release does to its record.
 #[derive(Clone, Debug)]
 pub(crate) enum Record {
     /// The record with this Redis key is updated.
@@ -51,7 +51,7 @@ impl Record {
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Named(name) => name,
-            Self::AsGranted(lease) => lease.args.record(),
+            Self::AsGranted(grant) => grant.args.record(),
         }
     }
 }
@@ -86,7 +86,8 @@ impl AsGranted {
     /// Appends the text that `group.lua` stores when it grants this lease on an unused key. `head`
     /// is the start of every new record: its format and the epoch id.
     ///
-    /// The columns are `<head> <token> <expiry> <granted at> <released ids><claim>`.
+    /// The columns are `<head> <token> <expiry> <granted at> <released ids><claim>`. The claim is
+    /// `<id> <minimum hold> - <holder>`.
     pub(crate) fn push_record(&self, text: &mut String, head: &str) {
         let granted_at = self.token.get();
         let expiry = granted_at + micros(self.args.request.ttl().get());

@@ -41,7 +41,8 @@ static COMMON_BYTES: [bool; 256] = {
     let mut common = [false; 256];
     let mut byte = 0_u8;
     while byte.is_ascii() {
-        common[byte as usize] = matches!(byte, b'-'..=b':' | b'A'..=b'Z' | b'_' | b'a'..=b'z');
+        let is_separator = matches!(byte, b'-' | b'.' | b'/' | b':' | b'_');
+        common[byte as usize] = byte.is_ascii_alphanumeric() || is_separator;
         byte += 1;
     }
     common
@@ -116,7 +117,8 @@ impl Keyspace {
             // missing name, which could stop a script halfway. Declaring a missing name makes the
             // server reject the script before it starts.
             Layout::Records => [record, ":-"].concat(),
-            // These scripts get the same effect by reading a missing name before they delete.
+            // The scripts for plain keys need the name of the token. They guard against a migration
+            // themselves, by reading a missing name before they delete anything.
             Layout::Plain => self.plain_token_name(record),
         };
         vec![record.to_owned(), second]
@@ -185,18 +187,18 @@ impl Keyspace {
         LockKey::new(decoded).ok().filter(|key| self.record(key) == name)
     }
 
-    /// The `MATCH` pattern for the names of all keys that begin with `prefix`. Special characters
-    /// in `prefix` are encoded or escaped, so that they match only themselves.
-    pub(crate) fn records_under(&self, prefix: &str) -> String {
+    /// The `MATCH` pattern that finds one name for each lock key that begins with `key_prefix`: its
+    /// record, or the last token of a plain key. Special characters match only themselves.
+    pub(crate) fn records_under(&self, key_prefix: &str) -> String {
         if self.layout == Layout::Plain {
             // `[{:]` matches both forms of `plain_token_name`.
-            return format!("{}:[{{:]{}*{PLAIN_SUFFIX}", self.prefix, escape_glob(prefix));
+            return format!("{}:[{{:]{}*{PLAIN_SUFFIX}", self.prefix, escape_glob(key_prefix));
         }
 
         let (open, close) = self.delimiters();
         // Square brackets are special in a pattern, and braces are not.
         let escape = if self.is_single_slot() { r"\" } else { "" };
-        let encoded = utf8_percent_encode(prefix, RESERVED);
+        let encoded = utf8_percent_encode(key_prefix, RESERVED);
         format!("{}:{escape}{open}{encoded}*{escape}{close}", self.prefix)
     }
 }

@@ -76,7 +76,7 @@ impl Keyspace {
     }
 
     /// The channel on which the heartbeat script notifies all processes of a new epoch.
-    pub(crate) fn epochs(&self) -> String {
+    pub(crate) fn epoch_channel(&self) -> String {
         format!("{}:epoch", self.prefix)
     }
 
@@ -91,10 +91,12 @@ impl Keyspace {
         format!("{}:revoked", self.prefix)
     }
 
-    /// The channel on which the scripts announce revocations. Only on the channel that ends in
-    /// `:keys` may a message name its lock key. The scripts for plain keys name none, and use that
-    /// channel only in a Cluster.
-    pub(crate) fn revocations_to_subscribe(&self, is_cluster: bool) -> String {
+    /// The channel on which this keyspace's scripts announce revocations:
+    ///
+    /// - `<prefix>:revoked:keys`, whose messages may name the lock key, for records and in a
+    ///   Cluster.
+    /// - `<prefix>:revoked`, whose messages have only the lease id, for plain keys elsewhere.
+    pub(crate) fn revocation_channel(&self, is_cluster: bool) -> String {
         match self.layout {
             Layout::Plain if !is_cluster => self.revocations(),
             Layout::Plain | Layout::Records => self.revocations() + ":keys",

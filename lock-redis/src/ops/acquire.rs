@@ -22,6 +22,9 @@ use crate::{
     reply::AcquireReply,
 };
 
+/// A `try_acquire` does not wait, so its deadline has always passed.
+const TRY_DEADLINE: Timestamp = Timestamp::ORIGIN;
+
 impl Core {
     /// Tries once to acquire a lease, without joining the queue.
     pub(crate) async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
@@ -33,15 +36,13 @@ impl Core {
         match response.reply {
             AcquireReply::Granted { token, ttl, .. } => {
                 let grant = Grant { token, ttl, since: response.sent };
-                // A grant may arrive after its TTL, with only its minimum hold left. A waiter could
-                // accept that until its deadline, but this call does not wait.
-                let past_deadline = Timestamp::ORIGIN;
-                if let Err(error) = reject_expired(request, &grant, past_deadline, &self.runtime) {
+                // This fails if the grant has arrived so late that only its minimum hold is left.
+                if let Err(error) = reject_expired(request, &grant, TRY_DEADLINE, &self.runtime) {
                     // Treat the response as lost, so that the release ends the minimum hold too.
-                    self.sent_ids.give_up(&args);
+                    self.uncertain_ids.record_unanswered_acquire(&args);
                     return Err(error);
                 }
-                self.sent_ids.remember_delivery(request);
+                self.uncertain_ids.remember_delivery(request);
                 Ok(TryAcquire::Granted(grant))
             }
             AcquireReply::Held { held, .. } => Ok(TryAcquire::Held(*held)),
@@ -98,7 +99,7 @@ impl AcquireCall<'_> {
     /// Makes one attempt. If it is cancelled or gets no response, the lease id is remembered,
     /// because the request may still reach the server.
     async fn attempt(&self, link: Link) -> Result<AcquireResponse> {
-        let in_flight = self.core.sent_ids.begin_acquire(self.args);
+        let in_flight = self.core.uncertain_ids.begin_acquire(self.args);
         let result = self.perform(&link).await;
 
         let reply = result.as_ref().map(|response| &response.reply);
@@ -130,29 +131,33 @@ impl AcquireCall<'_> {
     async fn send(&self, link: &Link, epoch: Arc<Epoch>) -> Result<(AcquireResponse, Outcome)> {
         let now = self.core.runtime.now();
 
-        // This block drops `request` early, which keeps the future small.
+        // This block drops `sending` early, which keeps the future small.
         let response = {
-            let request = pin!(async {
-                // This argument tells the script whether to check for a quarantine or a new epoch.
-                let quarantine = link.quarantine_or_check(&epoch, now);
-                let acquiring = Acquiring {
-                    args: Arc::clone(self.args),
-                    ticket: self.ticket.cloned(),
-                    deadline: self.deadline,
-                    epoch,
-                    quarantine,
-                };
-                link.queue().acquire(acquiring, self.priority).await
+            let sending = pin!(async {
+                link.queue().acquire(self.operation(link, epoch, now), self.priority).await
             });
             // Fails if the server's settings let it evict leases.
-            link.run_if_fit(now, request).await?
+            link.run_if_fit(now, sending).await?
         };
 
         if let AcquireReply::Granted { now: server_time, token, .. } = response.reply {
-            self.core.rejection_log.warn_if_token_is_ahead(token, server_time);
+            self.core.token_lead.warn_if_too_far_ahead(token, server_time);
         }
         let outcome = outcome(&response, &self.args.request, link);
         Ok((response, outcome))
+    }
+
+    /// Builds the operation for the send queue.
+    fn operation(&self, link: &Link, epoch: Arc<Epoch>, now: Timestamp) -> Acquiring {
+        // This argument tells the script whether to check for a quarantine or a new epoch.
+        let quarantine_arg = link.quarantine_or_check(&epoch, now);
+        Acquiring {
+            args: Arc::clone(self.args),
+            ticket: self.ticket.cloned(),
+            deadline: self.deadline,
+            epoch,
+            quarantine: quarantine_arg,
+        }
     }
 }
 

@@ -29,6 +29,8 @@ enum Summarized {
     Complete(KeyState),
     /// The key has shared leases or waiters, which a summary only counts.
     NeedsInspection,
+    /// The key's Cluster slot has moved to another server.
+    Moved,
     Failed(Error),
 }
 
@@ -38,6 +40,7 @@ impl Summarized {
             Ok(totals) => {
                 totals.into_complete_state().map_or(Self::NeedsInspection, Self::Complete)
             }
+            Err(error) if has_moved(&error) => Self::Moved,
             Err(error) => Self::Failed(error),
         }
     }
@@ -47,42 +50,57 @@ impl Summarized {
     }
 }
 
-/// The state of a key, and whether the server was in quarantine when it was inspected.
+/// The state of one key.
 struct Inspected {
     state: KeyState,
-    epoch_state: EpochState,
+    /// What `inspect.lua` has reported on the listing's connection, if it ran there.
+    epoch_state: Option<EpochState>,
 }
 
-impl Inspected {
-    /// For a state that adds no quarantine to the page, because its reader has dealt with that.
-    fn without_quarantine(state: KeyState) -> Self {
-        Self { state, epoch_state: EpochState::Open }
+/// The keys in use on one page of a listing.
+pub(super) struct Page {
+    pub(super) keys: Vec<ListedKey>,
+    /// The longest quarantine that a script has reported. During one, the page may lack leases.
+    pub(super) epoch_state: EpochState,
+}
+
+impl Page {
+    fn note_epoch_state(&mut self, reported: EpochState) {
+        self.epoch_state = self.epoch_state.max(reported);
+    }
+
+    fn add(&mut self, key: LockKey, Inspected { state, epoch_state }: Inspected) {
+        if let Some(reported) = epoch_state {
+            self.note_epoch_state(reported);
+        }
+        if state.is_in_use() {
+            self.keys.push(ListedKey { key, state });
+        }
     }
 }
 
 /// Reads these keys, and omits those without holders or waiters.
-///
-/// If any script runs during a quarantine, the page may lack leases. So this also updates
-/// `epoch_state` to the maximum that a script reports, which is the longest quarantine.
-pub(super) async fn read_states(
-    core: &Core,
-    link: &Link,
-    keys: BTreeSet<LockKey>,
-    epoch_state: &mut EpochState,
-) -> Result<Vec<ListedKey>> {
+pub(super) async fn read_states(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Page> {
     if keys.is_empty() {
         // An empty page could come from a replica with old data, which serves `SCAN` but rejects
         // scripts. So run a script on an unused Redis key, to prove that this is a primary.
-        let inspected = inspect(link, link.keyspace().probe()).await?;
-        *epoch_state = inspected.epoch_state.max(*epoch_state);
+        let (_unused, epoch_state) = inspect(link, link.keyspace().probe()).await?;
+        return Ok(Page { keys: Vec::new(), epoch_state });
     }
 
+    let mut page = Page { keys: Vec::new(), epoch_state: EpochState::Open };
     let mut keys = keys.into_iter().peekable();
-    let mut listed = Vec::new();
     while keys.peek().is_some() {
         let batch: Vec<_> = keys.by_ref().take(SUMMARY_BATCH_SIZE).collect();
         let records: Vec<_> = batch.iter().map(|key| core.keyspace.record(key)).collect();
-        let summaries = summarize(link, &records, epoch_state).await?;
+        let summaries: Vec<_> = match summarize_all(link, &records).await {
+            Ok(summaries) => {
+                page.note_epoch_state(summaries.epoch_state);
+                summaries.per_key.into_iter().map(Summarized::new).collect()
+            }
+            Err(error) if has_moved(&error) => records.iter().map(|_| Summarized::Moved).collect(),
+            Err(error) => return Err(error),
+        };
 
         let mut reads = Vec::new();
         for ((key, record), summarized) in batch.into_iter().zip(records).zip(summaries) {
@@ -94,12 +112,7 @@ pub(super) async fn read_states(
         let mut reads = stream::iter(reads).buffered(INSPECT_CONCURRENCY);
         while let Some((key, result)) = reads.next().await {
             match result {
-                Ok(inspected) => {
-                    *epoch_state = inspected.epoch_state.max(*epoch_state);
-                    if inspected.state.is_in_use() {
-                        listed.push(ListedKey { key, state: inspected.state });
-                    }
-                }
+                Ok(inspected) => page.add(key, inspected),
                 // Another program's key can look like a lock record, and must not fail the listing.
                 Err(error) if error.kind() == ErrorKind::Foreign => {
                     observe::debug!(%key, "a value at a lock's place is not Leasehold's");
@@ -108,27 +121,7 @@ pub(super) async fn read_states(
             }
         }
     }
-    Ok(listed)
-}
-
-/// Summarizes a batch of records, and updates `epoch_state` as [`read_states`] describes.
-async fn summarize(
-    link: &Link,
-    records: &[String],
-    epoch_state: &mut EpochState,
-) -> Result<Vec<Summarized>> {
-    match summarize_all(link, records).await {
-        Ok(summaries) => {
-            *epoch_state = summaries.epoch_state.max(*epoch_state);
-            Ok(summaries.per_key.into_iter().map(Summarized::new).collect())
-        }
-        // A Cluster slot has moved to another server. That must not fail the listing, so pass the
-        // error to `complete_state`, which reads each key from its current server.
-        Err(error) if has_moved(&error) => {
-            Ok(records.iter().map(|_| Summarized::Failed(error.clone())).collect())
-        }
-        Err(error) => Err(error),
-    }
+    Ok(page)
 }
 
 /// Returns the key with its whole state, and inspects it if its summary is not enough.
@@ -139,21 +132,26 @@ async fn complete_state(
     record: String,
     summarized: Summarized,
 ) -> (LockKey, Result<Inspected>) {
-    let mut result = match summarized {
-        // `summarize` has recorded any quarantine.
-        Summarized::Complete(state) => Ok(Inspected::without_quarantine(state)),
-        Summarized::NeedsInspection => inspect(&link, record).await,
+    let result = match summarized {
+        Summarized::Complete(state) => Ok(Inspected { state, epoch_state: None }),
+        Summarized::NeedsInspection => match inspect(&link, record).await {
+            Ok((state, epoch_state)) => Ok(Inspected { state, epoch_state: Some(epoch_state) }),
+            Err(error) if has_moved(&error) => inspect_moved(core, &key).await,
+            Err(error) => Err(error),
+        },
+        Summarized::Moved => inspect_moved(core, &key).await,
         Summarized::Failed(error) => Err(error),
     };
-    if result.as_ref().is_err_and(has_moved) {
-        // `Core::inspect` follows the key to its new server, and checks for a quarantine there.
-        result = core.inspect(&key).await.map(Inspected::without_quarantine);
-    }
     (key, result)
 }
 
-async fn inspect(link: &Link, record: String) -> Result<Inspected> {
+/// Follows a key to its new server. `Core::inspect` deals with a quarantine there.
+async fn inspect_moved(core: &Core, key: &LockKey) -> Result<Inspected> {
+    Ok(Inspected { state: core.inspect(key).await?, epoch_state: None })
+}
+
+async fn inspect(link: &Link, record: String) -> Result<(KeyState, EpochState)> {
     let value = link.run(Op::Inspect, &[record], &[]).await?;
     let (value, epoch_state) = link.split_query(&value)?;
-    Ok(Inspected { state: reply::inspected(value)?, epoch_state })
+    Ok((reply::inspected(value)?, epoch_state))
 }

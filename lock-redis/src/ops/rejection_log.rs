@@ -2,8 +2,6 @@
 //!
 //! Each cause is logged once, rather than once per lock. If a cause affected all locks, its end is
 //! logged too. `ops/acquire.rs` reports every response here.
-//!
-//! This also warns once if the tokens of grants are far ahead of the server's clock.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -11,7 +9,7 @@ use std::{
 };
 
 use leasehold::{
-    __internal::Mutex, Error, ErrorKind, FencingToken, LockKey, Result, Runtime, Timestamp, observe,
+    __internal::Mutex, Error, ErrorKind, LockKey, Result, Runtime, Timestamp, observe,
 };
 
 use crate::{error::is_loading, reply::AcquireReply};
@@ -23,9 +21,6 @@ const QUIET_PERIOD: Duration = Duration::from_secs(10);
 /// A cause is forgotten this long after it last occurred, and is then logged again if it returns.
 const LOG_SUPPRESSION_TIME: Duration = Duration::from_hours(1);
 
-/// How far a token may be ahead of the server's clock before that is logged.
-const MAX_TOKEN_LEAD: Duration = Duration::from_secs(600);
-
 /// Logs the rejections of one backend.
 pub(crate) struct RejectionLog {
     /// The configured addresses, for the log.
@@ -33,8 +28,6 @@ pub(crate) struct RejectionLog {
     runtime: Runtime,
     /// Whether one of the `known` rejections affects all locks. If not, a grant skips the mutex.
     any_affects_all: AtomicBool,
-    /// Whether tokens far ahead of the clock were logged.
-    has_warned_of_tokens: AtomicBool,
     /// The rejections that were logged and are not over.
     known: Mutex<Vec<Rejection>>,
 }
@@ -70,28 +63,7 @@ fn needs_an_operator(error: &Error) -> bool {
 
 impl RejectionLog {
     pub(crate) fn new(server: String, runtime: Runtime) -> Self {
-        Self {
-            server,
-            runtime,
-            any_affects_all: AtomicBool::new(false),
-            has_warned_of_tokens: AtomicBool::new(false),
-            known: Mutex::default(),
-        }
-    }
-
-    /// Logs once that a token is far ahead of `server_time`.
-    ///
-    /// A token is normally the time of its grant, in µs. But tokens never decrease, so they stay
-    /// ahead after the clock is set back. A fenced store may then reject them.
-    pub(crate) fn warn_if_token_is_ahead(&self, token: FencingToken, server_time: u64) {
-        let by = Duration::from_micros(token.get().saturating_sub(server_time));
-        if by > MAX_TOKEN_LEAD && !self.has_warned_of_tokens.swap(true, Ordering::Relaxed) {
-            observe::warn!(
-                server = self.server,
-                ?by,
-                "tokens are ahead of the server's clock: it was set back, or another server's clock is ahead. Locks still work, but fences reject tokens that are over an hour ahead"
-            );
-        }
+        Self { server, runtime, any_affects_all: AtomicBool::new(false), known: Mutex::default() }
     }
 
     /// Records the response to an acquire.

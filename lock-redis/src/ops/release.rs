@@ -27,7 +27,7 @@ impl Core {
         retry_policy: RetryPolicy,
     ) -> Result<Release> {
         // No server has seen this id, so there is nothing to release.
-        if self.sent_ids.is_withdrawn(id) {
+        if self.uncertain_ids.is_withdrawn(id) {
             return Ok(Release::NotHeld);
         }
 
@@ -48,28 +48,28 @@ impl Core {
             }
             Ok(released)
         };
-        let releasing = pin!(self.nodes.call(key, args.record.name(), retry_policy, attempt));
+        let sending = pin!(self.nodes.call(key, args.record.name(), retry_policy, attempt));
         // The process may exit after its last listed lease, so the manifest is updated right away.
         let result = if empties_manifest {
-            let (result, ()) = join(releasing, self.update_manifest(args.record.name())).await;
+            let (result, ()) = join(sending, self.update_manifest(args.record.name())).await;
             result
         } else {
-            releasing.await
+            sending.await
         };
 
         if matches!(&result, Err(error) if error.effect() == Effect::Unknown) {
-            self.sent_ids.add_unacknowledged_release(id);
+            self.uncertain_ids.record_unanswered_release(id);
         }
         let Response { value, retried } = result?;
         // Only these kinds are used for an id whose acquire may have had no response.
         if matches!(args.kind, ReleaseKind::Tombstone | ReleaseKind::Abandon) {
-            self.sent_ids.acknowledge_release(id);
+            self.uncertain_ids.shorten_unanswered_acquire(id);
         }
 
         // The server may have seen this release before: from an earlier call, from an earlier
         // attempt of this call, or from recovery after a restart.
-        let had_unacknowledged_release = self.sent_ids.take_unacknowledged_release(id);
-        let sent_before = had_unacknowledged_release || retried || value.context.was_reclaimed;
+        let had_unanswered_release = self.uncertain_ids.take_unanswered_release(id);
+        let sent_before = had_unanswered_release || retried || value.context.was_reclaimed;
         Ok(interpret(value.reply, value.context, sent_before))
     }
 
@@ -90,7 +90,7 @@ impl Core {
 
         // Only an ordinary release may delete the record. The others leave a tombstone.
         let record = match plan.deletes {
-            Some(lease) if kind == ReleaseKind::Plain => Record::AsGranted(lease),
+            Some(grant) if kind == ReleaseKind::Plain => Record::AsGranted(grant),
             _ => Record::Named(self.keyspace.record(key).into()),
         };
         ReleaseArgs { key: key.clone(), id, kind, record }

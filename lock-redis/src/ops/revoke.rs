@@ -13,7 +13,7 @@ use crate::{
     scripts::Op,
 };
 
-/// If the remaining quarantine can't be read, this much is assumed. Zero would mean no quarantine.
+/// The remaining time that is reported if a quarantine's end can't be read.
 const ASSUMED_QUARANTINE: Duration = Duration::from_millis(1);
 
 impl Core {
@@ -54,14 +54,13 @@ impl RevokeCall<'_> {
         let (response, _verdict) = link.perform(Intent::Revoke, send).await?;
         let RevokeResponse { revoked, epoch_state } = response;
 
-        let remaining_quarantine = match link.quarantine(epoch_state).await {
-            Ok(remaining) => remaining,
-            Err(error) if revoked.leases == 0 => return Err(error),
-            // This error says that the call had no effect, which is wrong and could cause a retry.
-            Err(_) => ASSUMED_QUARANTINE,
-        };
-        // This fails unless the remaining quarantine is zero.
-        revoked.given(remaining_quarantine)
+        match link.quarantine(epoch_state).await {
+            Ok(remaining) => revoked.given(remaining),
+            Err(read_error) if revoked.leases == 0 => Err(read_error),
+            // A failed read claims that the call had no effect, although leases were revoked. The
+            // caller might then retry, so report the quarantine instead.
+            Err(_read_error) => revoked.given(ASSUMED_QUARANTINE),
+        }
     }
 
     /// Calls `revoke.lua`.

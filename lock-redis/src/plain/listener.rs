@@ -87,8 +87,8 @@ impl KeyspaceListener {
             return;
         }
 
-        let Some(connected) = redis.startup.connected() else { return };
-        let Core { nodes, runtime, .. } = &*connected.core;
+        let Some(core) = redis.startup.core() else { return };
+        let Core { nodes, runtime, .. } = &**core;
         if let Some(server) = nodes.all().first()
             && runtime.can_spawn()
         {

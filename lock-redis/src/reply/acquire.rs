@@ -4,7 +4,10 @@ use leasehold::{Contention, ContentionReason, Error, FencingToken, Holder, Resul
 use redis::Value;
 
 use super::{ServerTime, duration, id_reused, number, small_number, text, time_between};
-use crate::{error::unexpected_reply, scripts::constants};
+use crate::{
+    error::{RetryCause, unexpected_reply},
+    scripts::constants,
+};
 
 /// The reply of `acquire.lua`. [`Contention`] is boxed, or every grant would be as large.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,41 +35,39 @@ impl AcquireReply {
     }
 }
 
-/// Parses the reply to a request for `ttl`.
-///
-/// Returns `None` if the server is in another epoch than the client thinks, as after a restart. The
-/// script has then done nothing, and the caller must retry.
-pub(crate) fn acquired(reply: &Value, ttl: Ttl) -> Result<Option<AcquireReply>> {
+/// Parses the reply to a request for `ttl`, whether that was granted or not.
+pub(crate) fn acquired(reply: &Value, ttl: Ttl) -> Result<AcquireReply> {
     let malformed = || unexpected_reply(reply);
     let Value::Array(parts) = reply else {
-        return Ok(Some(fast_grant(reply, ttl).ok_or_else(malformed)?));
+        return parse_fast_grant(reply, ttl).ok_or_else(malformed);
     };
 
     let (code, fields) = parts.split_first().ok_or_else(malformed)?;
     let parsed = match number(code).ok_or_else(malformed)? {
-        constants::ACQUIRE_GRANTED => granted(fields),
-        constants::ACQUIRE_HELD => held(fields),
+        constants::ACQUIRE_GRANTED => parse_granted(fields),
+        constants::ACQUIRE_HELD => parse_held(fields),
         code @ (constants::ACQUIRE_QUEUED | constants::ACQUIRE_STILL_QUEUED) => {
-            waiting(code, fields)
+            parse_waiting(code, fields)
         }
         constants::ACQUIRE_ID_REUSED => return Err(id_reused()),
         constants::ACQUIRE_LIMIT_MISMATCH => {
             let limit_in_use = fields.first().and_then(small_number).ok_or_else(malformed)?;
             return Err(Error::limit_mismatch(limit_in_use));
         }
-        constants::ACQUIRE_WRONG_EPOCH => return Ok(None),
+        // The server is in another epoch, as after a restart. The script has done nothing.
+        constants::ACQUIRE_WRONG_EPOCH => return Err(RetryCause::Outdated.error()),
         _ => return Err(malformed()),
     };
-    Ok(Some(parsed.ok_or_else(malformed)?))
+    parsed.ok_or_else(malformed)
 }
 
 /// The scripts' fast paths reply with the server's time alone, which is also the token.
-fn fast_grant(reply: &Value, ttl: Ttl) -> Option<AcquireReply> {
+fn parse_fast_grant(reply: &Value, ttl: Ttl) -> Option<AcquireReply> {
     let now = number(reply)?;
     Some(AcquireReply::Granted { now, token: FencingToken::new(now)?, ttl })
 }
 
-fn granted(fields: &[Value]) -> Option<AcquireReply> {
+fn parse_granted(fields: &[Value]) -> Option<AcquireReply> {
     let [now, token, ttl, ..] = fields else { return None };
     Some(AcquireReply::Granted {
         now: number(now)?,
@@ -75,25 +76,25 @@ fn granted(fields: &[Value]) -> Option<AcquireReply> {
     })
 }
 
-fn held(fields: &[Value]) -> Option<AcquireReply> {
+fn parse_held(fields: &[Value]) -> Option<AcquireReply> {
     let [now, rest @ ..] = fields else { return None };
     let now = number(now)?;
-    Some(AcquireReply::Held { now, held: contention(rest, now)? })
+    Some(AcquireReply::Held { now, held: parse_contention(rest, now)? })
 }
 
-fn waiting(code: u64, fields: &[Value]) -> Option<AcquireReply> {
+fn parse_waiting(code: u64, fields: &[Value]) -> Option<AcquireReply> {
     let [now, ahead, rest @ ..] = fields else { return None };
     let now = number(now)?;
     Some(AcquireReply::Waiting {
         now,
         ahead: number(ahead)?,
-        held: contention(rest, now)?,
+        held: parse_contention(rest, now)?,
         is_new: code == constants::ACQUIRE_QUEUED,
     })
 }
 
 /// Parses `reason, retry after, granted at, holders...`. The two times are empty if unknown.
-fn contention(fields: &[Value], now: ServerTime) -> Option<Box<Contention>> {
+fn parse_contention(fields: &[Value], now: ServerTime) -> Option<Box<Contention>> {
     let mut fields = fields.iter();
     let reason = match number(fields.next()?)? {
         constants::REASON_LEASE => ContentionReason::Lease,

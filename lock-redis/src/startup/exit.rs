@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use leasehold::__internal::ExitHook;
 
-use super::Startup;
+use super::BackendState;
 use crate::{ops, timing::HEARTBEAT_INTERVAL};
 
 /// Signs off when the last clone of a backend is dropped, as at the end of `main`.
-impl Drop for Startup {
+impl Drop for BackendState {
     fn drop(&mut self) {
-        if let Some(queue) = self.connected()
-            && let Some(signing_off) = ops::sign_off_once(&queue.core)
+        if let Some(core) = self.core()
+            && let Some(signing_off) = ops::sign_off_once(core)
         {
             self.config.runtime.spawn_before_exit(signing_off);
         }
@@ -20,19 +20,19 @@ impl Drop for Startup {
 }
 
 /// Signs off when the process exits, since a backend in a `static` is never dropped.
-impl ExitHook for Startup {
+impl ExitHook for BackendState {
     /// The exit waits until `in_progress` is dropped.
     fn before_exit(&self, in_progress: Box<dyn Send>) {
         let runtime = self.config.runtime.clone();
-        let Some(queue) = self.connected() else { return };
-        // After a fork, another thread may have held the mutex of the recovery state.
+        let Some(core) = self.core() else { return };
+        // `ready` fails in a forked child, where the recovery state's mutex may be locked for good.
         if runtime.ready().is_err() {
             return;
         }
 
         // The sign-off resets the longest TTL that this process has used. Keep it for the undo.
         let longest_ttl = self.process.longest_ttl();
-        let Some(signing_off) = ops::sign_off_once(&queue.core) else { return };
+        let Some(signing_off) = ops::sign_off_once(core) else { return };
 
         let process = Arc::downgrade(&self.process);
         self.config.runtime.spawn(Box::pin(async move {

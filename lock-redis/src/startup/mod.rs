@@ -1,4 +1,4 @@
-//! [`Startup`], the state that all clones of a backend share, and how it first connects.
+//! [`BackendState`], the state that all clones of a backend share, and how it first connects.
 //!
 //! An attempt connects to the servers, waits for a short quarantine to end, and subscribes.
 //! `RedisBackend::connect` makes one attempt, and returns its error. For `connect_lazy`, `lazy`
@@ -15,16 +15,18 @@ use std::{
 use futures::future::BoxFuture;
 use leasehold::{
     __internal::{Mutex, Opaque, add_exit_hook},
-    Error, Result,
+    Result,
     backend::RevocationListener,
 };
 
+use self::lazy::Progress;
+pub(crate) use self::lazy::RetryWait;
 use crate::{
     config::RedisConfig,
     connection::Dialer,
     error::never_accepted,
-    ops::{Core, RejectionLog, SentIds},
-    queue::Queue,
+    ops::{Core, RejectionLog, TokenLeadWarning, UncertainIds},
+    queue::Waiters,
     recovery::{Process, SHORT_QUARANTINE},
     topology::Nodes,
     watch,
@@ -44,40 +46,44 @@ enum QuarantineWait {
 }
 
 /// The shared state of a backend. It exists even before the backend is connected.
-pub(crate) struct Startup {
+pub(crate) struct BackendState {
     pub(crate) config: RedisConfig,
     /// This process's recovery state.
     pub(crate) process: Arc<Process>,
     /// Set by the first successful attempt.
-    connected: OnceLock<Arc<Queue>>,
-    /// The latest error of the task in `lazy`. This channel is closed unless that task is running.
-    failure: Mutex<watch::Receiver<Option<Error>>>,
+    waiters: OnceLock<Arc<Waiters>>,
+    /// The progress of the task in `lazy`, if one was started.
+    lazy_task: Mutex<Option<watch::Receiver<Progress>>>,
 }
 
-impl Startup {
+impl BackendState {
     /// Checks the settings. Nothing is sent yet.
     pub(crate) fn new(config: RedisConfig) -> Result<Arc<Self>> {
         config.validate()?;
         config.warn_of_raised_margin();
 
-        let (_, closed_channel) = watch::channel(None);
-        let startup = Arc::new(Self {
+        let state = Arc::new(Self {
             process: Arc::new(Process::new(&config)?),
             config,
-            connected: OnceLock::new(),
-            failure: Mutex::new(closed_channel),
+            waiters: OnceLock::new(),
+            lazy_task: Mutex::new(None),
         });
-        add_exit_hook(&startup.config.runtime, Arc::<Self>::downgrade(&startup));
-        Ok(startup)
+        add_exit_hook(&state.config.runtime, Arc::<Self>::downgrade(&state));
+        Ok(state)
     }
 
-    /// The backend's queue of waiters, which also holds its [`Core`], once it is connected.
-    pub(crate) fn connected(&self) -> Option<&Arc<Queue>> {
-        self.connected.get()
+    /// The state of the backend's waiters. `None` until it is connected.
+    pub(crate) fn waiters(&self) -> Option<&Arc<Waiters>> {
+        self.waiters.get()
+    }
+
+    /// The state of the backend's operations. `None` until it is connected.
+    pub(crate) fn core(&self) -> Option<&Arc<Core>> {
+        Some(&self.waiters()?.core)
     }
 
     /// One attempt to connect, with all checks of the server.
-    pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Arc<Queue>>> {
+    pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Arc<Waiters>>> {
         let wait = if self.config.outlasts_quarantine {
             QuarantineWait::UpToMax
         } else {
@@ -94,7 +100,7 @@ impl Startup {
         &'a self,
         dialer: &'a Arc<Dialer>,
         wait: QuarantineWait,
-    ) -> BoxFuture<'a, Result<Arc<Queue>>> {
+    ) -> BoxFuture<'a, Result<Arc<Waiters>>> {
         Box::pin(async move {
             let nodes = Nodes::connect(&self.config, dialer, &self.process).await;
             let core = self.new_core(nodes.map_err(never_accepted)?)?;
@@ -104,28 +110,30 @@ impl Startup {
                 wait_for_quarantines(&core, wait).await;
             }
 
-            let queue = self.connected.get_or_init(|| Queue::new(core));
+            let waiters = self.waiters.get_or_init(|| Waiters::new(core));
             if self.process.has_locker_synchronized() {
                 // A locker has called `watch_revocations` before there was a connection.
-                queue.subscribe_for_revocations();
+                waiters.subscribe_for_revocations();
             } else if uses_recovery && !self.config.only_queries {
                 // This process may be the only one that learns of a new holder before a server
                 // loses its data. So it subscribes even before its first lock.
-                queue.subscribe_to_all();
+                waiters.start_missing_listeners();
             }
-            Ok(Arc::clone(queue))
+            Ok(Arc::clone(waiters))
         })
     }
 
     fn new_core(&self, nodes: Nodes) -> Result<Arc<Core>> {
         let config = &self.config;
         let max_transit = config.max_transit();
+        let addresses = config.server.addresses()?;
         Ok(Arc::new(Core {
             nodes: Opaque::new(nodes),
-            rejection_log: RejectionLog::new(config.server.addresses()?, config.runtime.clone()),
+            rejection_log: RejectionLog::new(addresses.clone(), config.runtime.clone()),
+            token_lead: TokenLeadWarning::new(addresses),
             process: Arc::clone(&self.process),
             keyspace: config.keyspace()?,
-            sent_ids: SentIds::new(config.runtime.clone(), max_transit),
+            uncertain_ids: UncertainIds::new(config.runtime.clone(), max_transit),
             max_ttl: config.longest_ttl(),
             ticket_ttl: config.ticket_ttl,
             response_timeout: config.response_timeout.get(),
@@ -137,8 +145,8 @@ impl Startup {
     /// Notifies `listener` of revocations, starting once the backend is connected.
     pub(crate) fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.process.watch(listener);
-        if let Some(queue) = self.connected() {
-            queue.subscribe_for_revocations();
+        if let Some(waiters) = self.waiters() {
+            waiters.subscribe_for_revocations();
         }
     }
 }

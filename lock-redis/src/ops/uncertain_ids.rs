@@ -25,11 +25,11 @@ use crate::args::{AcquireArgs, ReleaseKind};
 
 /// The ids whose release may need special care. Each is forgotten once no call for it can arrive.
 #[derive(Debug)]
-pub(crate) struct SentIds {
+pub(crate) struct UncertainIds {
     ids: Mutex<Ids>,
-    /// The number of calls without a response: all entries in `ids`, except for `delivered`. It is
-    /// usually zero, which lets most calls skip the mutex.
-    unsettled_count: AtomicUsize,
+    /// An upper bound on the entries in `ids`, not counting `delivered`. It is usually zero, which
+    /// lets most calls skip the mutex.
+    max_entries: AtomicUsize,
     runtime: Runtime,
     /// How long after it was sent a call may still reach the server.
     max_transit: Duration,
@@ -51,48 +51,47 @@ struct Ids {
     next_prune: Timestamp,
 }
 
-impl SentIds {
+impl UncertainIds {
     pub(crate) fn new(runtime: Runtime, max_transit: Duration) -> Self {
-        Self { ids: Mutex::default(), unsettled_count: AtomicUsize::new(0), runtime, max_transit }
+        Self { ids: Mutex::default(), max_entries: AtomicUsize::new(0), runtime, max_transit }
     }
 
     /// Begins an attempt of an acquire. If an earlier attempt was withdrawn, this undoes that.
     pub(crate) fn begin_acquire<'a>(&'a self, args: &'a AcquireArgs) -> InFlightAcquire<'a> {
         args.dispatch.reopen();
-        if self.has_unsettled() {
+        if self.may_have_entries() {
             self.ids.lock().withdrawals.remove(&args.request.id());
         }
-        InFlightAcquire { sent_ids: self, args: Some(args) }
+        InFlightAcquire { uncertain_ids: self, args: Some(args) }
     }
 
     /// Whether this id was never sent to a server, and never will be.
     pub(crate) fn is_withdrawn(&self, id: LeaseId) -> bool {
-        self.has_unsettled() && self.ids.lock().withdrawals.contains_key(&id)
+        self.may_have_entries() && self.ids.lock().withdrawals.contains_key(&id)
     }
 
     /// Records an acquire that got no response. If possible, the request is withdrawn instead, so
     /// that it is never sent.
-    pub(crate) fn give_up(&self, args: &AcquireArgs) {
+    pub(crate) fn record_unanswered_acquire(&self, args: &AcquireArgs) {
         let id = args.request.id();
         let now = self.runtime.now();
         let mut ids = self.lock_and_prune(now);
 
-        let other_request_may_use_id = !args.request.has_single_use_id();
-        let may_be_known = other_request_may_use_id || ids.acquires.contains_key(&id);
-        // The withdrawal fails if this request was sent already.
-        if !may_be_known && args.dispatch.withdraw() {
+        // The server can't know the id from another request, or from an earlier attempt.
+        let is_new_to_server = args.request.has_single_use_id() && !ids.acquires.contains_key(&id);
+        if is_new_to_server && args.dispatch.try_withdraw() {
             ids.withdrawals.insert(id, now + self.max_transit);
         } else {
             // The server may have granted a minimum hold, which only an abandonment can end.
             let hold = args.request.min_hold().unwrap_or_default();
             ids.acquires.insert(id, now + self.max_transit + hold);
         }
-        self.update_count(&ids);
+        self.recount(&ids);
     }
 
-    /// Records that the server has acknowledged the release of an id in `acquires`. Its minimum
-    /// hold no longer matters, so the id is now kept only while a call may be in transit.
-    pub(crate) fn acknowledge_release(&self, id: LeaseId) {
+    /// Call this once the server has released an id in `acquires`. Its minimum hold no longer
+    /// matters, so the id is now kept only while a call may be in transit.
+    pub(crate) fn shorten_unanswered_acquire(&self, id: LeaseId) {
         let now = self.runtime.now();
         if let Some(until) = self.lock_and_prune(now).acquires.get_mut(&id) {
             *until = (*until).min(now + self.max_transit);
@@ -102,7 +101,7 @@ impl SentIds {
     /// Call this just before the caller receives the lease for `request`. From then on, a release
     /// keeps the minimum hold, and reports whether the lease was lost.
     pub(crate) fn remember_delivery(&self, request: &AcquireRequest) {
-        if request.min_hold().is_none() && !self.has_unsettled() {
+        if request.min_hold().is_none() && !self.may_have_entries() {
             return;
         }
 
@@ -118,7 +117,7 @@ impl SentIds {
 
     /// How to release `id`, according to the table at the top of this file.
     pub(crate) fn release_kind(&self, id: LeaseId) -> ReleaseKind {
-        if !self.has_unsettled() {
+        if !self.may_have_entries() {
             return ReleaseKind::Plain;
         }
         let ids = self.lock_and_prune(self.runtime.now());
@@ -132,25 +131,25 @@ impl SentIds {
     }
 
     /// Remembers that a release of `id` had no response.
-    pub(crate) fn add_unacknowledged_release(&self, id: LeaseId) {
+    pub(crate) fn record_unanswered_release(&self, id: LeaseId) {
         let now = self.runtime.now();
         let mut ids = self.lock_and_prune(now);
         ids.releases.insert(id, now + self.max_transit);
-        self.update_count(&ids);
+        self.recount(&ids);
     }
 
     /// Whether an earlier release of `id` had no response. This also forgets that release.
-    pub(crate) fn take_unacknowledged_release(&self, id: LeaseId) -> bool {
-        self.has_unsettled()
+    pub(crate) fn take_unanswered_release(&self, id: LeaseId) -> bool {
+        self.may_have_entries()
             && self.lock_and_prune(self.runtime.now()).releases.remove(&id).is_some()
     }
 
-    fn has_unsettled(&self) -> bool {
-        self.unsettled_count.load(Ordering::Acquire) > 0
+    fn may_have_entries(&self) -> bool {
+        self.max_entries.load(Ordering::Acquire) > 0
     }
 
-    fn update_count(&self, ids: &Ids) {
-        self.unsettled_count.store(
+    fn recount(&self, ids: &Ids) {
+        self.max_entries.store(
             ids.acquires.len() + ids.releases.len() + ids.withdrawals.len(),
             Ordering::Release,
         );
@@ -165,17 +164,17 @@ impl SentIds {
             ids.releases.retain(|_, until| *until > now);
             ids.withdrawals.retain(|_, until| *until > now);
             ids.next_prune = now + self.max_transit / 4;
-            self.update_count(&ids);
+            self.recount(&ids);
         }
         ids
     }
 }
 
 /// A guard for an acquire in flight. Dropping it without [`settle`](Self::settle), as a cancelled
-/// call does, calls [`SentIds::give_up`].
+/// call does, calls [`UncertainIds::record_unanswered_acquire`].
 #[derive(Debug)]
 pub(crate) struct InFlightAcquire<'a> {
-    sent_ids: &'a SentIds,
+    uncertain_ids: &'a UncertainIds,
     /// `None` once the acquire is settled.
     args: Option<&'a AcquireArgs>,
 }
@@ -190,7 +189,7 @@ impl InFlightAcquire<'_> {
 impl Drop for InFlightAcquire<'_> {
     fn drop(&mut self) {
         if let Some(args) = self.args {
-            self.sent_ids.give_up(args);
+            self.uncertain_ids.record_unanswered_acquire(args);
         }
     }
 }

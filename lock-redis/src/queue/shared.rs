@@ -1,4 +1,4 @@
-//! [`Queue`], the state that a backend's waiters share, and its pub/sub subscriptions.
+//! [`Waiters`], the state that a backend's waiters share, and its pub/sub subscriptions.
 //!
 //! A subscription is the handle of a [`Listener`] task, and there is one for each server. They all
 //! start when a waiter, a locker or recovery first needs messages.
@@ -18,16 +18,17 @@ use super::{
 use crate::{node::Node, ops::Core, watch};
 
 /// The subscriptions, mailboxes and lines of a backend's waiters.
-pub(crate) struct Queue {
+pub(crate) struct Waiters {
     pub(crate) core: Arc<Core>,
     pub(super) mailboxes: Arc<Mailboxes>,
     /// For each key, the *line* of this process's waiters, of which only the first polls.
     pub(super) lines: Lines,
     /// One subscription for each server.
     subscriptions: Mutex<Vec<Subscription>>,
-    /// Whether a waiter or a locker needs the subscriptions, and not just recovery.
+    /// Whether a waiter or a locker needs the subscriptions, and not just recovery. A listener then
+    /// always checks its connection, and keeps retrying if it lacks the permission to subscribe.
     is_relied_on: Arc<AtomicBool>,
-    /// Lets a listener start other listeners, without keeping this queue alive.
+    /// Lets a listener start other listeners, without keeping this state alive.
     weak_self: Weak<Self>,
 }
 
@@ -37,7 +38,7 @@ struct Subscription {
     status: watch::Receiver<Status>,
 }
 
-impl Queue {
+impl Waiters {
     pub(crate) fn new(core: Arc<Core>) -> Arc<Self> {
         Arc::new_cyclic(|weak_self| Self {
             mailboxes: Arc::default(),
@@ -49,23 +50,23 @@ impl Queue {
         })
     }
 
-    /// Makes sure that a waiter or holder gets its messages from this server.
-    pub(crate) fn ensure_subscribed(&self, node: &Arc<Node>) {
+    /// Makes sure that a waiter gets its messages from this server.
+    pub(super) fn subscribe_for_waiter(&self, node: &Arc<Node>) {
         self.is_relied_on.store(true, Ordering::Relaxed);
-        self.subscribe(node);
+        self.ensure_listening(node);
     }
 
     /// Makes sure that revocations arrive, even if no waiter needs a subscription.
     pub(crate) fn subscribe_for_revocations(&self) {
-        // Subscribing at one server subscribes at all of them.
         if let Some(node) = self.core.nodes.all().first() {
-            self.ensure_subscribed(node);
+            self.is_relied_on.store(true, Ordering::Relaxed);
+            self.ensure_listening(node);
         }
     }
 
-    /// Subscribes at every server. Unlike the methods above, this does not set `is_relied_on`.
-    pub(crate) fn subscribe_to_all(&self) {
-        self.core.nodes.all().iter().for_each(|node| self.subscribe(node));
+    /// Starts a listener for each server that has none. Recovery needs no more than this.
+    pub(crate) fn start_missing_listeners(&self) {
+        self.core.nodes.all().iter().for_each(|node| self.ensure_listening(node));
     }
 
     /// Whether this server has confirmed the subscription.
@@ -75,7 +76,7 @@ impl Queue {
 
     /// Starts a listener for this server unless one is running. Along with it, this starts the
     /// missing listeners of all other servers, since keys may move.
-    fn subscribe(&self, node: &Arc<Node>) {
+    fn ensure_listening(&self, node: &Arc<Node>) {
         let mut subscriptions = self.subscriptions.lock();
         if running_at(&subscriptions, node).is_some() {
             return;
@@ -91,10 +92,10 @@ impl Queue {
     }
 
     fn start_listener(&self, node: &Arc<Node>) -> Subscription {
-        let queue = Weak::clone(&self.weak_self);
-        let subscribe_to_all = move || {
-            if let Some(queue) = queue.upgrade() {
-                queue.subscribe_to_all();
+        let waiters = Weak::clone(&self.weak_self);
+        let start_missing_listeners = move || {
+            if let Some(waiters) = waiters.upgrade() {
+                waiters.start_missing_listeners();
             }
         };
         let listener = Listener {
@@ -103,7 +104,7 @@ impl Queue {
             mailboxes: Arc::clone(&self.mailboxes),
             is_relied_on: Arc::clone(&self.is_relied_on),
             self_test: SelfTest::default(),
-            subscribe_to_all: Box::new(subscribe_to_all),
+            start_missing_listeners: Box::new(start_missing_listeners),
         };
         Subscription { node: Arc::downgrade(node), status: listener.spawn() }
     }
