@@ -1,7 +1,8 @@
 //! The values that the backend derives from its settings, and a warning if it overrules one.
 //!
 //! Several concern the *quarantine*, the pause of new locks after a server may have lost leases.
-//! Its *margin* allows for an old primary that keeps granting locks after a failover.
+//! Its *margin* allows for an old primary that keeps granting locks after a failover. Normally it
+//! ends once the holders have reclaimed their leases. A *full* quarantine outlasts every lease.
 
 use std::time::Duration;
 
@@ -25,9 +26,8 @@ impl RedisConfig {
         self.client_name.clone().unwrap_or_else(client_name::of_program)
     }
 
-    /// How long after it was sent an acquire may still reach the server. This is the
-    /// `tombstone_ttl` in effect: for that long, the server keeps a *tombstone* of each released
-    /// lease id, to reject such a late acquire.
+    /// How long the server keeps a *tombstone* of each released lease id, to reject an acquire that
+    /// arrives late.
     pub(crate) fn max_transit(&self) -> Duration {
         self.tombstone_ttl.unwrap_or_else(|| self.min_tombstone_ttl())
     }
@@ -71,8 +71,8 @@ impl RedisConfig {
         }
     }
 
-    /// How long a full quarantine lasts: until every lease from before a restart has ended. `None`
-    /// without quarantine.
+    /// How long it takes until every lease from before a restart has ended, whether or not
+    /// `full_quarantine` is set. `None` if the quarantine is turned off.
     pub(crate) fn quarantine(&self) -> Option<Duration> {
         let ttl = self.max_ttl_or_default();
         let clock_drift = ttl / 50;

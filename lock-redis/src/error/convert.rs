@@ -3,6 +3,9 @@
 //! The entry points differ in the *effect* that they report: [`connecting`] knows that nothing was
 //! sent, but the failed command in [`command`] may have run.
 //!
+//! A *refused relogin* is a rejection of credentials or certificates that have worked before. They
+//! may be in the middle of a rotation, so jobs and elections keep retrying after such an error.
+//!
 //! A recognized reply gets our own message, which takes at most a name from the server's text. Any
 //! other text may repeat a password or a lease id, so it is quoted only through [`sanitize`].
 
@@ -23,19 +26,16 @@ pub(crate) fn connecting(error: RedisError) -> Error {
     flag_rejected_login(convert_connect_error(error))
 }
 
-/// Marks a rejection of credentials or certificates as one that may pass, since they may be in the
-/// middle of a rotation. Jobs and elections keep retrying after such a *refused relogin*. A missing
-/// permission is not marked, and stays permanent.
+/// Marks the error as a refused relogin if it rejects the login, and not just one permission.
 pub(crate) fn flag_rejected_login(error: Error) -> Error {
-    let is_rejected = error.kind() == ErrorKind::Denied && error.code() != Some("NOPERM");
-    with_refused_relogin(error, is_rejected)
+    let is_refused_relogin = error.kind() == ErrorKind::Denied && error.code() != Some("NOPERM");
+    with_refused_relogin(error, is_refused_relogin)
 }
 
-/// Removes the mark of [`flag_rejected_login`], for a backend that has never connected. Its
-/// credentials are most likely just wrong.
+/// Removes that mark, for a backend that has never connected. Its login is probably just wrong.
 pub(crate) fn never_accepted(error: Error) -> Error {
-    let may_recover = false;
-    with_refused_relogin(error, may_recover)
+    let is_refused_relogin = false;
+    with_refused_relogin(error, is_refused_relogin)
 }
 
 fn convert_connect_error(error: RedisError) -> Error {
