@@ -123,13 +123,11 @@ impl Cluster {
     pub(super) async fn renew_view(&self, shard_number: usize, primary_id: &str, now: Timestamp) {
         let epoch_to_poll = self.state.lock().epoch_to_poll(shard_number, now);
         if let Some(epoch) = epoch_to_poll {
-            let needs_maps = match self.poll_epochs(epoch, now).await {
-                EpochPoll::Changed => true,
-                // A new connection may have discarded the view meanwhile.
-                EpochPoll::Unchanged | EpochPoll::TooFewResponses => {
-                    self.confirmed_at(shard_number, primary_id).is_none()
-                }
-            };
+            // Too few responses are no reason to read the maps: the same primaries would be asked.
+            let poll = self.poll_epochs(epoch, now).await;
+            // A new connection may have discarded the view during the poll.
+            let is_view_gone = || self.confirmed_at(shard_number, primary_id).is_none();
+            let needs_maps = matches!(poll, EpochPoll::Changed) || is_view_gone();
             if !needs_maps {
                 return;
             }
@@ -137,8 +135,8 @@ impl Cluster {
         self.query_maps(primary_id).await;
     }
 
-    /// Asks the primaries for their epochs. If most are still in `epoch`, renews every view
-    /// that was waiting for a poll of this epoch.
+    /// Asks the primaries for their epochs. If most are still in `epoch`, renews the views of all
+    /// shards whose [`MajorityView::epoch_to_poll`] is that epoch.
     async fn poll_epochs(&self, epoch: u64, sent: Timestamp) -> EpochPoll {
         let nodes = self.nodes();
         let mut still_needed = self.state.lock().majority();

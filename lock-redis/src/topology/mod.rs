@@ -26,6 +26,10 @@ mod slots;
 
 pub(crate) use nodes::Nodes;
 
+/// The number of replicas to assume until it is reported. Recovery trusts a primary that has all
+/// its replicas connected, and this number rules that out.
+const UNKNOWN_REPLICAS: usize = usize::MAX;
+
 /// Parses a response to `CLUSTER SLOTS` into a slot map, if it is valid.
 #[cfg(feature = "__fuzzing")]
 pub(crate) fn learn_slots(value: &redis::Value) {

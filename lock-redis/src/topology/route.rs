@@ -1,6 +1,6 @@
-//! The retry loop that follows an operation's key from server to server.
+//! [`Nodes::call`], which sends an operation to the server that has its key, and retries it.
 //!
-//! [`Nodes::call`] has two nested loops. The inner one retries on one server, for as long as
+//! That function has two nested loops. The inner one retries on one server, for as long as
 //! [`RetryState`] allows. The outer one repeats only in a Cluster, where the key may have moved:
 //! `ClusterRoute::reroute` picks the server again, and the inner loop starts over.
 
@@ -42,30 +42,30 @@ struct ClusterRoute<'a> {
 /// The server that has a slot, according to the slot map.
 struct SlotOwner {
     node: Arc<Node>,
-    /// The version of the map in which this server was looked up.
-    map_version: u64,
+    /// How often the map had been read when this server was looked up.
+    read_count: u64,
 }
 
 impl Nodes {
     /// Calls `send` with a connection (a [`Link`]) to the key's server, until the operation gets a
-    /// response or times out. `record` is the Redis key that selects the server, and `key` selects
-    /// the *lane*: one of that server's connections.
+    /// response or times out. `redis_key` selects the server, and `lock_key` selects the *lane*:
+    /// one of that server's connections.
     ///
     /// This is compiled once for each operation, so all decisions are in non-generic functions.
     #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]
     pub(crate) fn call<T, F: Future<Output = Result<T>>>(
         &self,
-        key: &LockKey,
-        record: &str,
+        lock_key: &LockKey,
+        redis_key: &str,
         retry_policy: RetryPolicy,
         send: impl Fn(Link) -> F,
     ) -> impl Future<Output = Result<Response<T>>> {
         async move {
-            let mut route = Route::to(self, record)?;
+            let mut route = Route::to(self, redis_key)?;
             loop {
                 let node = route.node();
                 let mut retries = RetryState::begin(node, retry_policy);
-                let lane = node.lane_of(key);
+                let lane = node.lane_of(lock_key);
 
                 let last_error = loop {
                     // Takes the lane's connection, or waits for one.
@@ -102,13 +102,13 @@ impl Nodes {
 }
 
 impl<'a> Route<'a> {
-    fn to(nodes: &'a Nodes, record: &str) -> Result<Self> {
+    fn to(nodes: &'a Nodes, redis_key: &str) -> Result<Self> {
         let cluster = match nodes {
             Nodes::One(node) => return Ok(Self::One(node)),
             Nodes::Cluster(cluster) => cluster,
         };
 
-        let slot = slot(record);
+        let slot = slot(redis_key);
         let owner = SlotOwner::look_up(cluster, slot)?;
         Ok(Self::Cluster(Box::new(ClusterRoute {
             cluster,
@@ -175,15 +175,15 @@ impl ClusterRoute<'_> {
     fn read_map_from_owner(&self) -> impl Future<Output = ()> + Send + use<> {
         let cluster = Arc::clone(self.cluster);
         let node = Arc::clone(&self.owner.node);
-        let map_version = self.owner.map_version;
-        async move { cluster.follow_redirect(node.connector().address(), map_version).await }
+        let read_count = self.owner.read_count;
+        async move { cluster.follow_redirect(node.connector().address(), read_count).await }
     }
 }
 
 impl SlotOwner {
     fn look_up(cluster: &Cluster, slot: usize) -> Result<Self> {
-        let map_version = cluster.state.lock().map_version;
+        let read_count = cluster.state.lock().read_count;
         let node = cluster.owner_of(slot).ok_or_else(|| cluster.unserved_error(slot))?;
-        Ok(Self { node, map_version })
+        Ok(Self { node, read_count })
     }
 }

@@ -47,7 +47,7 @@ impl Progress {
 
 impl Cluster {
     /// Updates the map from several nodes, unless a search has just ended. `last_search` is the
-    /// content of the mutex [`Cluster::last_search`], which the caller holds.
+    /// content of the mutex [`Cluster::search_lock`], which the caller holds.
     pub(super) async fn search(
         &self,
         last_search: &mut Option<Timestamp>,

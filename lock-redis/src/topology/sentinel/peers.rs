@@ -1,5 +1,5 @@
 //! What one Sentinel knows of its *peers*, the other Sentinels. With that, a single response can
-//! vouch for a majority, even if the URL lists only a few Sentinels.
+//! vouch for enough of them, even if the URL lists only a few Sentinels.
 //!
 //! Sentinels hear from each other in two ways. Each publishes a *hello* every 2 s, which names the
 //! primary, and each answers the pings of its peers with a *pong*. A Sentinel that has just started

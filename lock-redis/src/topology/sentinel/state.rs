@@ -2,15 +2,18 @@
 //!
 //! [`Sentinels`](super::Sentinels) keeps the [`State`] behind a mutex. The main rule is in
 //! [`State::accept_primary`]: Sentinels that have missed a failover must not lead the process back
-//! to the old primary. [`PreflightFacts`] are kept here too, but don't affect that choice.
+//! to the old primary.
 
 use std::time::Duration;
 
-use leasehold::{Error, Result, Timestamp, observe};
+use leasehold::{Error, Result, Timestamp};
 use redis::ConnectionAddr;
 
-use super::tally::{Agreement, Tally};
-use crate::{fitness::Finding, recovery::Confirmation};
+use super::{
+    preflight::PreflightFacts,
+    tally::{Agreement, Tally},
+};
+use crate::recovery::Confirmation;
 
 #[derive(Default)]
 pub(super) struct State {
@@ -44,13 +47,17 @@ pub(super) struct Failover {
     last_reported_at: Timestamp,
 }
 
-/// The primary that a majority of the Sentinels has named last.
+/// The primary that enough Sentinels have named last.
 struct ConfirmedPrimary {
     address: ConnectionAddr,
     confirmation: Confirmation,
 }
 
 impl State {
+    pub(super) const fn has_connected(&self) -> bool {
+        self.connected_epoch_id.is_some()
+    }
+
     /// Why the last search did not find the primary.
     pub(super) fn search_error(&self) -> Option<&Error> {
         self.last_search.as_ref()?.result.as_ref().err()
@@ -63,11 +70,12 @@ impl State {
     }
 
     /// Updates the number of replicas. Overlooking a replica is unsafe, so any response can raise
-    /// the number, but only a majority can lower it.
+    /// the number, but it is lowered only if enough Sentinels agree on the primary.
     pub(super) fn record_replicas(&mut self, tally: &Tally) {
         let counts = tally.responses.iter().map(|response| response.replicas);
         let Some(reported) = counts.max() else { return };
-        self.replicas = if tally.has_majority() { reported } else { reported.max(self.replicas) };
+        self.replicas =
+            if tally.has_enough_votes() { reported } else { reported.max(self.replicas) };
     }
 
     /// Returns the primary that the search begun at `sent` has found, and records its failover and
@@ -82,24 +90,25 @@ impl State {
     ) -> Option<ConnectionAddr> {
         let newest = tally.newest()?;
 
-        if let Some(known) = &self.latest_failover
-            && newest.failover < known.number
-            && !known.was_forgotten(tally, sent, margin)
-        {
-            // These Sentinels have missed the known failover, and may be partitioned with the old
-            // primary. Their response is usable only if it names the right address anyway.
-            if newest.primary != known.primary {
-                return None;
+        let known = self.latest_failover.as_ref();
+        let missed_failover = known.filter(|known| {
+            newest.failover < known.number && !known.was_forgotten(tally, sent, margin)
+        });
+        match missed_failover {
+            None => {
+                self.latest_failover = Some(Failover {
+                    number: newest.failover,
+                    primary: newest.primary.clone(),
+                    last_reported_at: sent,
+                });
             }
-        } else {
-            self.latest_failover = Some(Failover {
-                number: newest.failover,
-                primary: newest.primary.clone(),
-                last_reported_at: sent,
-            });
+            // These Sentinels lag, but name the right address anyway.
+            Some(missed) if missed.primary == newest.primary => {}
+            // They name an old primary, and may be partitioned with it.
+            Some(_) => return None,
         }
 
-        if let Agreement::Majority { age } = tally.agreement() {
+        if let Agreement::Enough { age } = tally.agreement() {
             let confirmation = Confirmation { sent, age };
             self.confirmed =
                 Some(ConfirmedPrimary { address: newest.primary.clone(), confirmation });
@@ -110,35 +119,8 @@ impl State {
 
 impl Failover {
     /// Whether the Sentinels were set up again since this failover, which restarts their numbering.
-    /// That is assumed if a majority agrees, and nobody has reported this failover for `margin`.
+    /// That is assumed if enough of them agree, and nobody has reported this failover for `margin`.
     fn was_forgotten(&self, tally: &Tally, sent: Timestamp, margin: Duration) -> bool {
-        tally.has_majority() && sent.since(self.last_reported_at) >= margin
-    }
-}
-
-/// What the preflight reports about the Sentinels, from the last search that got a response.
-#[derive(Default)]
-pub(super) struct PreflightFacts {
-    /// Why the Sentinels could not safely confirm the primary. `None` if they could.
-    pub(super) finding: Option<Finding>,
-    /// The Sentinels' setting `down-after-milliseconds`.
-    pub(super) down_after: Option<Duration>,
-    has_warned_of_unsafe_url: bool,
-}
-
-impl PreflightFacts {
-    /// Updates the facts. An unsafe URL is also logged once, since the preflight may never run.
-    pub(super) fn record(&mut self, tally: &Tally, primary_name: &str) {
-        let Some(last_response) = tally.responses.last() else { return };
-        self.down_after = last_response.down_after;
-        self.finding = tally.finding(primary_name);
-
-        if let Some(Finding { reason, remedy, .. }) = &self.finding
-            && tally.is_url_unsafe()
-            && !self.has_warned_of_unsafe_url
-        {
-            self.has_warned_of_unsafe_url = true;
-            observe::warn!(reason, remedy, "unsafe url of Sentinels");
-        }
+        tally.has_enough_votes() && sent.since(self.last_reported_at) >= margin
     }
 }
