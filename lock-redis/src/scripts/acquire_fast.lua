@@ -6,6 +6,9 @@
 --
 --   lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> <extras> <holder>
 --
+-- `released` has the first halves (`short_id`) of earlier ids. The hash `<record>:w` has the
+-- waiters by position, with holes where some have left. The set `<record>:t` has the ended ids.
+--
 -- `record.lua` explains these columns. `{{expiry}}` expands to the first and last index of one, and
 -- `{{first hold}}` to one index. Times have a fixed width, and are compared as strings.
 --
@@ -53,22 +56,25 @@ repeat
 
   -- Any extras must be `[t<expiry of the tombstones>]q<head>.<tail>.<waiters>.0.0`: a queue without
   -- a semaphore limit, and no shared leases.
-  local tombstones, head, tail, waiter_count, parsed_end = '', '1', 0, 0, extras_end
+  local tombstones_extra, head, tail, waiter_count = '', '1', 0, 0
   if has_extras then
-    tombstones, head, tail, waiter_count, parsed_end =
+    local parsed_end
+    tombstones_extra, head, tail, waiter_count, parsed_end =
       match(stored, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0()', extras_start)
+    if not head or parsed_end ~= extras_end then break end
   end
-  if parsed_end ~= extras_end then break end
+  -- Extras of that form have at least one waiter.
+  local has_waiters = has_extras
 
   local needs_compaction = tail - head > 2 * waiter_count + {{QUEUE_SLACK}}
   -- A record with only a minimum hold has a short Redis TTL, which `KEEPTTL` would keep.
-  local has_short_ttl = is_released and waiter_count == 0
+  local has_short_ttl = is_released and not has_waiters
   if needs_compaction or has_short_ttl then break end
 
   -- The id may have a tombstone, which says that it has ended, or be queued already.
   local queue_key = key .. ':w'
-  if tombstones ~= '' and call('ZSCORE', key .. ':t', id) then break end
-  if waiter_count ~= 0 and call('HGET', queue_key, id) then break end
+  if tombstones_extra ~= '' and call('ZSCORE', key .. ':t', id) then break end
+  if has_waiters and call('HGET', queue_key, id) then break end
 
   -- Append the waiter: `<ticket expiry> <since> <channel> <permits> <limit> <ttl> <claim>`.
   local position = format('%d', tail + 1)
@@ -79,17 +85,18 @@ repeat
   call('HSET', queue_key, position, waiter, id, position)
 
   -- A busy queue needs its TTL renewed only now and then. In a slow one, polls renew it.
-  if waiter_count == 0 or position % {{QUEUE_RENEWAL_STRIDE}} == 0 then
+  if not has_waiters or position % {{QUEUE_RENEWAL_STRIDE}} == 0 then
     call('PEXPIRE', queue_key, '{{long_ttl_ms}}')
   end
 
   -- Only the record's flag and the queue's totals change.
   local new_record = '{{MAGIC}} {{HAS_EXTRAS}} ' .. sub(stored, {{first epoch}}, extras_start - 1)
-    .. tombstones
+    .. tombstones_extra
     .. 'q' .. head .. '.' .. position .. '.' .. format('%d', waiter_count + 1) .. '.0.0'
     .. sub(stored, extras_end)
   call('SET', key, new_record, 'KEEPTTL')
 
+  -- The count is an upper bound, since the queue may have holes.
   local waiters_ahead = math.min(position - head, waiter_count)
   return {
     {{ACQUIRE_QUEUED}}, now, waiters_ahead,

@@ -13,8 +13,10 @@ const KEY_NAMES: &str = "local floor_key, EPOCH_KEY = '{{prefix}}:floor', '{{pre
 /// - A call for one lock declares all its Redis keys, with the record first and the floor last.
 /// - A call for several locks may span slots, so it declares no keys. The first half of `ARGV` has
 ///   the records, and the second half their floors. The script then sets `floor_key` for each.
-const KEY_NAMES_IN_CLUSTER: &str = "local floor_key, KEYS = KEYS[#KEYS], \
-    #KEYS > 0 and {KEYS[1]} or {unpack(ARGV, 1, #ARGV / 2)}\n";
+const KEY_NAMES_IN_CLUSTER: &str = "\
+    local floor_key = KEYS[#KEYS]
+    local KEYS = #KEYS > 0 and {KEYS[1]} or {unpack(ARGV, 1, #ARGV / 2)}
+";
 
 /// Defines `EPOCH_KEY` in a Cluster, where a script gets it as the last argument.
 const EPOCH_KEY_IN_CLUSTER: &str = "local EPOCH_KEY = table.remove(ARGV)\n";
@@ -38,16 +40,16 @@ impl Builder<'_> {
     }
 
     /// A script that also uses `floor_key`.
-    pub(super) fn with_floor(&self, flags: Flags, parts: &[&str]) -> Script {
+    pub(super) fn script_with_floor(&self, flags: Flags, parts: &[&str]) -> Script {
         let key_names = if self.settings.cluster { KEY_NAMES_IN_CLUSTER } else { KEY_NAMES };
         self.script(flags, &[&[key_names], parts].concat())
     }
 
     /// A script that also uses `floor_key` and `EPOCH_KEY`.
-    pub(super) fn with_epoch(&self, flags: Flags, parts: &[&str]) -> Script {
+    pub(super) fn script_with_epoch(&self, flags: Flags, parts: &[&str]) -> Script {
         if !self.settings.cluster {
-            // Outside a Cluster, `with_floor` defines both.
-            return self.with_floor(flags, parts);
+            // Outside a Cluster, `script_with_floor` defines both.
+            return self.script_with_floor(flags, parts);
         }
 
         // The epoch's key is in another slot than the lock key.

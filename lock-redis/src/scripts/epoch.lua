@@ -4,11 +4,11 @@
 -- During that quarantine, holders reclaim (store again) their leases, and nothing new is granted.
 -- The heartbeat script opens the epoch. Scripts that can grant a lease get two arguments for this:
 --
---   epoch_id    the epoch that the client knows, or NO_EPOCH if it runs without quarantine
---   quarantine  one of:
---                 a time        the epoch is closed, at most until then
---                 empty         the epoch is open
---                 VERIFY_EPOCH  the epoch is open, but the script must verify its id
+--   epoch_id      the epoch that the client knows, or NO_EPOCH if it runs without quarantine
+--   epoch_status  one of:
+--                   a time        the epoch is closed, at most until then
+--                   empty         the epoch is open
+--                   VERIFY_EPOCH  the epoch is open, but the script must verify its id
 --
 -- Before a new grant, a script calls `grant_blocker`, `ensure_floor` and `enter_epoch`. One that
 -- has freed a key calls `serve_if_open`, which passes the key on to its waiters.
@@ -22,21 +22,21 @@
 
 -- Returns what prevents a grant: nil for nothing, 'wrong epoch' if the client's epoch id is out of
 -- date, or 'quarantine' followed by the time by which that ends.
-local function grant_blocker(records, epoch_id, quarantine)
+local function grant_blocker(records, epoch_id, epoch_status)
   if epoch_id == NO_EPOCH then return nil end
 
   -- Verifying the id with `INFO` is expensive, so it happens only on request, or if a record has
   -- another id. Behind a proxy, the id is stored in a key instead. That is always verified, since
   -- the proxy may keep its connections across a restart.
-  local must_verify = {{stored_epoch_id}} or quarantine == '{{VERIFY_EPOCH}}'
+  local must_verify = {{stored_epoch_id}} or epoch_status == '{{VERIFY_EPOCH}}'
   for _, record in ipairs(records) do
     if record.epoch_id ~= epoch_id and record.epoch_id ~= NO_EPOCH then must_verify = true end
   end
   if must_verify and not verify_epoch_id(epoch_id) then return 'wrong epoch' end
 
-  local quarantine_end = tonumber(quarantine)
-  if not quarantine_end then return nil end
-  return 'quarantine', math.max(quarantine_end, now_us + {{MIN_RETRY_DELAY}})
+  local closed_until = tonumber(epoch_status)
+  if not closed_until then return nil end
+  return 'quarantine', math.max(closed_until, now_us + {{MIN_RETRY_DELAY}})
 end
 
 -- Returns whether the token floor exists, the Redis key with a lower bound for fencing tokens. It
@@ -52,23 +52,25 @@ local function ensure_floor(epoch_id)
 
   -- The state is `<epoch id> <start> <closed until, or 0> ...`, or an operator's `open`.
   local epoch_state = redis.pcall('GET', EPOCH_KEY)
-
-  -- In a Cluster, the read fails with an error table while the key's slot migrates. Meanwhile the
-  -- epoch counts as open, unless the server has ever been flushed.
-  if type(epoch_state) == 'table' then
-    local stats = tostring(redis.pcall('INFO', 'commandstats'))
-    epoch_state = not string.find(stats, 'cmdstat_flush%a+:calls=[1-9]') and 'open'
-  end
   if not epoch_state then return false end
 
-  -- The first floor is below all tokens of the open epoch, since tokens are times.
-  local floor = 0
-  if epoch_state ~= 'open' then
+  local first_floor = 0
+  local has_read_failed = type(epoch_state) == 'table'
+  if has_read_failed then
+    -- In a Cluster, the key's slot is migrating. The epoch counts as open, except after a flush.
+    local stats = tostring(redis.pcall('INFO', 'commandstats'))
+    local was_ever_flushed = string.find(stats, 'cmdstat_flush%a+:calls=[1-9]')
+    if was_ever_flushed then return false end
+  elseif epoch_state ~= 'open' then
     local start_if_open = string.match(epoch_state .. ' ', '^%x+ (%d+) 0 ')
     if not start_if_open then return false end
-    floor = start_if_open - 1
+    -- This is below all tokens of the epoch, since tokens are times.
+    first_floor = start_if_open - 1
   end
-  return redis.call('SET', floor_key, string.format('%016d', floor){{ttl_option}})
+
+  -- The placeholder appends `PX <ms>`, unless keys in use get no TTL.
+  redis.call('SET', floor_key, string.format('%016d', first_floor){{ttl_option}})
+  return true
 end
 
 -- Stamps a record with the id of the open epoch, and drops a queue from before a data loss.
@@ -88,9 +90,10 @@ local function enter_epoch(record, epoch_id)
   record.epoch_id = epoch_id
 end
 
--- Grants what has become free to the waiters, if the epoch allows grants.
-local function serve_if_open(record, epoch_id, quarantine, caller_channel)
-  if record.waiter_count == 0 or grant_blocker({ record }, epoch_id, quarantine) then return end
+-- Grants what has become free to the waiters, if the epoch allows grants. This needs no
+-- `ensure_floor`, since a flush deletes the waiters too.
+local function serve_if_open(record, epoch_id, epoch_status, caller_channel)
+  if record.waiter_count == 0 or grant_blocker({ record }, epoch_id, epoch_status) then return end
 
   enter_epoch(record, epoch_id)
   serve_waiters(record, epoch_id, caller_channel)

@@ -14,21 +14,22 @@ do
   local try_call, sub = redis.pcall, string.sub
   local reply = { now }
   local unhandled_count = #KEYS
-  local ttl, new_expiry
+  local ttl, is_ttl_short_enough, new_expiry
 
   for i = 1, #KEYS do
     local key = KEYS[i]
     local stored = try_call('GET', key)
 
-    -- Most leases of a batch have the same TTL, so the formatted expiry is reused. It is false for
-    -- a lease that could outlast the Redis TTL that its record gets here.
+    -- Most leases of a batch have the same TTL, so the formatted expiry is reused.
     if ARGV[2 * i] ~= ttl then
       ttl = ARGV[2 * i]
-      new_expiry = tonumber(ttl) <= {{max_fast_ttl}} and string.format('%016d', now + ttl)
+      -- The record must outlive the lease, and `PEXPIRE` below gives it a fixed Redis TTL.
+      is_ttl_short_enough = tonumber(ttl) <= {{max_fast_ttl}}
+      if is_ttl_short_enough then new_expiry = string.format('%016d', now + ttl) end
     end
 
-    -- One comparison covers the id, the minimum hold and the extras.
-    local is_simple_lease = new_expiry and stored and not stored.err
+    -- One comparison covers the columns `<id> <hold> <extras> `, which must be `<id> 0 - `.
+    local is_simple_lease = is_ttl_short_enough and stored and not stored.err
       and sub(stored, {{first id}}, {{first hold + 3}}) == ARGV[2 * i - 1] .. ' 0 {{NO_EXTRAS}} '
     local old_expiry = is_simple_lease and sub(stored, {{expiry}})
 

@@ -27,14 +27,19 @@
 --   {now, i, reply, ...}  as `now`, except that each listed operation has a reply of its own;
 --                         false means that it failed, and should be retried alone
 --
--- `{{expiry}}` expands to the first and last index of that column, and `{{first id}}` to one index.
--- Times have a fixed width, and are compared as strings. `parts.rs` inlines other files: the clock,
--- `raise_floor.lua`, and the body of `decide`.
+-- `{{first epoch}}` and `{{last epoch}}` expand to the indexes of that column. These placeholders
+-- stand for other files (see `parts.rs`):
+--
+--   set_floor_state  raise_floor.lua
+--   release_one          group_release.lua
+--   acquire_one          group_acquire.lua
+--   decide           a function with the general code
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua  now
 
--- Locals are faster than globals. A finished operation is marked by setting its key to false.
+-- Locals are faster than globals. To save a table, `KEYS[i]` is set to false once operation i is
+-- finished.
 local try_call, KEYS, ARGV = redis.pcall, KEYS, ARGV
 local key_count = #KEYS
 -- After the first argument, a release has one and an acquire has two. So release i has the argument
@@ -78,7 +83,7 @@ local record_head = string.sub(ARGV[1], 1, {{last epoch}})
 
 -- A fencing token is normally `now`. To keep tokens increasing if the clock steps back, the token
 -- floor is a Redis key that is at least the last token of every deleted record. The first
--- `raise_floor` placeholder that is reached raises it to `now`, and sets this to what it found:
+-- `set_floor_state` that is reached raises it to `now`, and sets this to what it found:
 --
 --   'below'      it was below `now`, which is thus a valid token for a key without a record
 --   'not below'  it was not, and keeps its value
@@ -128,7 +133,7 @@ if prefetched and key_count > release_count + 1 then
   end
 
   if arg_count > 0 then
-    {{raise_floor}}
+    {{set_floor_state}}
 
     -- `MGET` reports a key of another type as missing. In that case `MSETNX` sets nothing.
     if floor_state == 'below' and try_call('MSETNX', unpack(mset_args, 1, arg_count)) == 1 then
@@ -141,8 +146,9 @@ end
 
 -- Step 3.
 local sub, find = string.sub, string.find
-local reply = now
--- The terms of the previous acquire, and what was derived from them.
+-- `{now, i, reply, ...}`, once an operation has a reply of its own.
+local own_replies
+-- `group_acquire.lua` keeps these from one acquire to the next.
 local terms, ttl, spaced_expiry
 local decide
 
@@ -150,94 +156,18 @@ for i = 1, key_count do
   local key = KEYS[i]
   if key then
     local is_release = i <= release_count
-    -- The arguments for `decide`, if the operation needs it.
+    -- The inlined code sets this to the arguments for `decide`, if it can't finish the operation.
     local decide_args
 
     local stored = try_call('GET', key)
     local is_missing = not stored
-    -- An error is a table. Indexing a string yields nil, so this needs no type check.
+    -- An unreadable record is neither stored nor missing. (A string has no field `err`.)
     if stored and stored.err then stored = nil end
 
     if is_release then
-      -- `<id> 0 ` is also how a record spells a lease without a minimum hold.
-      local release_arg = ARGV[i + 1]
-      local may_delete = #release_arg > {{RELEASE_BY_ID_LEN}}
-      if may_delete then release_arg = sub(release_arg, {{first id}}, {{first hold + 1}}) end
-
-      -- The record has no extras, so nobody waits,
-      local is_uncontended = stored and string.byte(stored, {{first flag}}) == {{NO_EXTRAS_BYTE}}
-        -- this id holds a live lease without a minimum hold,
-        and find(stored, release_arg, {{first id}}, true) == {{first id}}
-        and sub(stored, {{expiry}}) > now
-        -- and a floor of `now` will be above its token.
-        and sub(stored, {{token}}) < now
-      if is_uncontended and not floor_state then
-        {{raise_floor}}
-      end
-
-      local is_released
-      if is_uncontended and floor_state ~= 'refused' then
-        -- Without a floor, only the record remembers the token.
-        is_released = may_delete and floor_state ~= 'none' and try_call('DEL', key) == 1
-
-        -- Otherwise zero the expiry and the grant time. The record then stays for a short while, to
-        -- reject delayed duplicates of the acquire. The offset of `SETRANGE` starts at 0.
-        if not is_released then
-          local length =
-            try_call('SETRANGE', key, '{{first expiry - 1}}', '{{ZERO_TIME}} {{ZERO_TIME}}')
-          is_released = length == #stored and try_call('PEXPIRE', key, '{{idle_ttl_ms}}')
-        end
-      end
-
-      if not is_released then
-        local epoch_id = sub(record_head, {{first epoch}})
-        local channel = sub(ARGV[1], {{last epoch + 1}})
-        decide_args = { release_arg, epoch_id .. ' ', channel }
-      end
+      {{release_one}}
     else
-      if is_missing and not floor_state then
-        {{raise_floor}}
-      end
-
-      local terms_index = 2 * i - release_count
-      local claim = ARGV[terms_index + 1]
-      if ARGV[terms_index] ~= terms then
-        terms, spaced_expiry = ARGV[terms_index], nil
-        ttl = string.match(terms, '%d+')
-      end
-
-      -- Whether the key is free, and `now` is above all its tokens.
-      local is_grantable = is_missing and floor_state == 'below'
-      if stored then
-        -- The last lease was released,
-        is_grantable = find(stored, '{{ZERO_TIME}}', {{first expiry}}, true) == {{first expiry}}
-          -- the record is from this epoch and has no extras,
-          and find(stored, record_head, 1, true) == 1
-          -- that lease was exclusive and had a lower token,
-          and string.byte(stored, {{first id}}) ~= {{NO_ID_BYTE}}
-          and sub(stored, {{token}}) < now
-          -- and the new id is not among the released ones.
-          and not find(stored, sub(claim, 1, {{SHORT_ID_LEN}}), {{first released}}, true)
-      end
-
-      local is_granted
-      if is_grantable then
-        spaced_expiry = spaced_expiry or string.format(' %016d ', now + ttl)
-
-        -- The last id follows the released ids, so one slice drops the oldest and adds that one.
-        local released_ids = stored
-          and sub(stored, {{first released}} + {{SHORT_ID_LEN}}, {{last short_id}})
-          or '{{NO_RELEASED_IDS}}'
-        local new_record =
-          record_head .. ' ' .. now .. spaced_expiry .. now .. ' ' .. released_ids .. claim
-        -- The placeholder appends `PX <ms>`, unless keys in use get no TTL.
-        is_granted = try_call('SET', key, new_record{{ttl_option}}).ok
-      end
-
-      if not is_granted then
-        local ticket_and_channel = sub(terms, #ttl + 2)
-        decide_args = { claim, ttl, record_head, ticket_and_channel }
-      end
+      {{acquire_one}}
     end
 
     if decide_args then
@@ -248,10 +178,10 @@ for i = 1, key_count do
 
       -- `release_fast.lua` returns `now` after a handoff, which needs no reply of its own.
       if not (ok and outcome == now) then
-        if reply == now then reply = { now } end
-        reply[#reply + 1], reply[#reply + 2] = i, ok and outcome
+        own_replies = own_replies or { now }
+        own_replies[#own_replies + 1], own_replies[#own_replies + 2] = i, ok and outcome
       end
     end
   end
 end
-return reply
+return own_replies or now

@@ -16,11 +16,13 @@
 --   lease.lua   is_compatible, next_token, grant
 --   queue.lua   waiter_at, has_live_ticket, dequeue, pack_waiters, drop_queue
 
--- Returns false if no process subscribes to this channel. The count that `PUBLISH` returns is less
--- exact: it includes pattern subscribers, and in a Cluster it leaves out those on other nodes.
+-- Returns false if no process subscribes to this channel. The count that `PUBLISH` returns is no
+-- substitute. A pattern subscriber, such as a monitoring tool, would make a dead waiter seem alive.
+-- And in a Cluster, a waiter on another node is not counted, so it would be told of a grant that is
+-- then not made.
 local function has_subscriber(channel)
-  -- If the ACL forbids `NUMSUB`, assume a subscriber, and let the count of `PUBLISH` decide. In a
-  -- Cluster, assume none. Some servers lack `acl_check_cmd`, hence the `pcall`.
+  -- If the ACL forbids `NUMSUB`, accept the first risk but not the second: only outside a Cluster
+  -- does `PUBLISH` decide. Some servers lack `acl_check_cmd`, hence the `pcall`.
   local _, is_allowed = pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)
   if is_allowed == false then return not {{cluster}} end
 
@@ -71,8 +73,11 @@ local function serve_waiters(record, epoch_id, caller_channel, caller_id)
   while record.waiter_count > 0 and position <= record.tail and not has_exclusive_lease(record) do
     local waiter = waiter_at(record, position)
     local is_live = waiter and has_live_ticket(record, waiter)
-    if waiter then steps = steps + 1 end
-    if waiter and not is_live then dequeue(record, waiter) end
+    if waiter then
+      steps = steps + 1
+      -- An expired waiter needs no more than this, but it counts towards the limit of steps below.
+      if not is_live then dequeue(record, waiter) end
+    end
 
     if not waiter then
       -- A hole at the head need not be visited again.
@@ -91,20 +96,19 @@ local function serve_waiters(record, epoch_id, caller_channel, caller_id)
       local newest = waiter_at(record, record.tail)
       if newest then notify(newest.channel, 'look ' .. newest.id) end
       break
+    elseif is_live and unreachable_channels[waiter.channel] then
+      skipped_waiters[#skipped_waiters + 1] = waiter
+    elseif is_live and grants >= {{MAX_GRANTS}} then
+      -- This script has granted enough. The first waiter that can be reached continues the work.
+      if notify(waiter.channel, 'look ' .. waiter.id) then break end
+      unreachable_channels[waiter.channel], skipped_waiters[#skipped_waiters + 1] = true, waiter
     elseif is_live then
       -- Any other waiter is granted the key only if the message about that reaches its process.
-      local may_be_reachable = not unreachable_channels[waiter.channel]
       local token, is_delivered
-
-      if may_be_reachable and grants >= {{MAX_GRANTS}} then
-        -- This script has granted enough. The first waiter that can be reached continues the work.
-        if notify(waiter.channel, 'look ' .. waiter.id) then break end
-      elseif may_be_reachable and has_subscriber(waiter.channel) then
+      if has_subscriber(waiter.channel) then
         token = next_token({ record }, epoch_id)
-
-        -- The waiter gets an offer if it belongs to another process,
+        -- Another process gets an offer, if the whole lease or its minimum hold would last longer.
         waiter.is_offer = waiter.channel ~= caller_channel
-          -- and its TTL exceeds that of an offer, or its minimum hold would prolong the lease.
           and (waiter.ttl > {{offer_ttl}} or tonumber(waiter.hold) > waiter.ttl)
         local message = waiter.is_offer and 'look ' .. waiter.id
           or string.format('grant %s %d %s %d %s %s',
@@ -119,8 +123,7 @@ local function serve_waiters(record, epoch_id, caller_channel, caller_id)
         dequeue(record, waiter)
         grant(record, waiter, token)
       else
-        unreachable_channels[waiter.channel] = true
-        skipped_waiters[#skipped_waiters + 1] = waiter
+        unreachable_channels[waiter.channel], skipped_waiters[#skipped_waiters + 1] = true, waiter
       end
     end
     position = position + 1

@@ -8,7 +8,8 @@
 --   '05000'  the hold lasts longer      the end of the hold  the lease's own duration
 --   'r'      released (HOLD_RELEASED)   the end of the hold
 --
--- Lua converts both forms to a number in arithmetic, where the leading zero makes no difference.
+-- So a leading zero tells the first two apart. Lua ignores it when it converts the string to a
+-- number. `own_expiry` and `hold_end` decode the two times, and `lasting_until` encodes them.
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua  now
@@ -37,9 +38,9 @@ end
 -- Returns the `expiry` and `hold` to store, so that a lease lasts at least until `time`. The lease
 -- must not have been released.
 local function lasting_until(lease, time)
-  local expiry, held_until = math.max(own_expiry(lease), time), hold_end(lease)
-  if held_until > expiry then
-    return held_until, string.format('0%d', expiry - lease.granted)
+  local expiry, hold_ends = math.max(own_expiry(lease), time), hold_end(lease)
+  if hold_ends > expiry then
+    return hold_ends, string.format('0%d', expiry - lease.granted)
   end
-  return expiry, string.format('%d', held_until - lease.granted)
+  return expiry, string.format('%d', hold_ends - lease.granted)
 end

@@ -1,8 +1,8 @@
 -- Grants, finds, renews and ends the leases of a lock key, whether they are exclusive or shared. It
 -- also picks their fencing tokens, and lists their holders for a reply.
 --
--- An exclusive lease is stored in the key's record (see `record.lua`), and shared ones in the Redis
--- keys that `shared.lua` describes. The functions take two kinds of tables:
+-- An exclusive lease is stored in the key's record (see `record.lua`), and shared ones beside it
+-- (see `shared.lua`), with their expiries in the sorted set `<record>:x`. Two tables describe them:
 --
 --   request  `id`, `ttl`, `hold`, `holder`, `epoch_id`, `permits`, `limit`
 --   lease    `token`, `granted`, `expiry`, `hold`, `permits`, `limit`
@@ -13,7 +13,7 @@
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   record.lua      now_us, NO_ID, NO_EPOCH, cached_floor, read_floor, has_exclusive_lease
---   tombstones.lua  remember_released, has_tombstone, add_tombstones
+--   tombstones.lua  remember_released, has_tombstone, has_marker, add_markers
 --   hold.lua        own_expiry, is_held, lasting_until
 --   shared.lua      read_shared, write_shared, add_shared, remove_shared, update_shared_until
 
@@ -48,12 +48,11 @@ local function next_token(records, epoch_id)
     token = math.max(token, record.last_token + 1)
 
     -- A deleted record of this key may have had a greater token, which only the token floor
-    -- remembers. So the floor counts for a new record.
-    if record.last_token == 0
-      -- If the client restores leases after a data loss, any record may have got an old token.
-      or epoch_id ~= NO_EPOCH
-    then
-      -- `ensure_floor` in `epoch.lua` may have cached the floor as a string, or as false.
+    -- remembers. That matters for a new record, and for one that may have got the old token of a
+    -- lease that was restored after a data loss.
+    local is_new_record, restores_leases = record.last_token == 0, epoch_id ~= NO_EPOCH
+    if is_new_record or restores_leases then
+      -- The cache may be empty, or have the text that `ensure_floor` in `epoch.lua` has read.
       cached_floor = tonumber(cached_floor or '') or read_floor()
       token = math.max(token, cached_floor + 1)
     end
@@ -67,14 +66,16 @@ end
 --   is_offer  the waiter has yet to accept the lease, so its minimum hold must not prolong it
 local function grant(record, request, token)
   local granted_at, expiry, hold = request.granted or now_us, now_us + request.ttl, request.hold
-  local hold_may_prolong = hold ~= '0' and hold ~= '{{HOLD_RELEASED}}' and not request.is_offer
-  if hold_may_prolong then
+  local has_min_hold = hold ~= '0' and hold ~= '{{HOLD_RELEASED}}'
+  if has_min_hold and not request.is_offer then
     expiry, hold = lasting_until({ granted = granted_at, expiry = expiry, hold = hold }, expiry)
   end
   record.last_token, record.epoch_id, record.dirty = token, request.epoch_id, true
 
-  -- An exclusive lease replaces the previous one in the record. An expiry of 0 marks a release.
-  if not request.permits then
+  -- An exclusive lease replaces the previous one in the record.
+  local is_exclusive = not request.permits
+  if is_exclusive then
+    -- A release has either zeroed the expiry, or left the minimum hold.
     local previous_was_released =
       record.id ~= NO_ID and (record.expiry == 0 or record.hold == '{{HOLD_RELEASED}}')
     if previous_was_released then remember_released(record, record.id) end
@@ -128,8 +129,8 @@ local function update_lease(record, id, lease, expiry, hold)
   -- which must last as long as the lease. The marker also keeps the fast paths away from this
   -- record: they don't read the token floor, and this lease's token may be below it.
   local is_prolonged = expiry > lease.expiry
-  if record.tombstones_until > now_us and is_prolonged and has_tombstone(record, 'late ' .. id) then
-    add_tombstones(record, { 'late ' .. id }, expiry)
+  if record.tombstones_until > now_us and is_prolonged and has_marker(record, 'late ' .. id) then
+    add_markers(record, { 'late ' .. id }, expiry)
   end
 
   if not lease.permits then
@@ -181,19 +182,16 @@ end
 -- Appends to the reply, for the caller's diagnostics: the grant time of the first lease, and then
 -- the holders of a few leases.
 local function append_holders(record, reply)
-  local granted_index = #reply + 1
-  local function append(lease)
-    reply[granted_index] = reply[granted_index] or string.format('%d', lease.granted)
-    reply[#reply + 1] = lease.holder
-  end
-
   if has_exclusive_lease(record) then
-    -- The record has the fields of its exclusive lease.
-    append(record)
+    reply[#reply + 1], reply[#reply + 2] = string.format('%d', record.granted), record.holder
   elseif record.held_permits > 0 then
+    local is_first = true
     for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, {{MAX_REPLY_HOLDERS}} - 1)) do
       local lease = read_shared(record, id)
-      if lease then append(lease) end
+      if lease then
+        if is_first then reply[#reply + 1] = string.format('%d', lease.granted) end
+        reply[#reply + 1], is_first = lease.holder, false
+      end
     end
   end
   return reply

@@ -23,7 +23,12 @@ pub(super) const LATE: &str = include_str!("late.lua");
 // The parts that belong to one script. They follow the shared parts. Only a `_FAST` part (a fast
 // path) precedes those, since it needs none of them.
 
-pub(super) const ACQUIRE: &str = include_str!("acquire.lua");
+pub(super) const ACQUIRE: &str = concat!(
+    include_str!("acquire.lua"),
+    include_str!("acquire_retry.lua"),
+    include_str!("acquire_checks.lua"),
+    include_str!("acquire_queue.lua"),
+);
 pub(super) const EXTEND_FAST: &str = include_str!("extend_fast.lua");
 pub(super) const EXTEND: &str = include_str!("extend.lua");
 pub(super) const RELEASE: &str = include_str!("release.lua");
@@ -44,14 +49,17 @@ pub(super) const RECLAIM: &str =
     concat!(include_str!("narrow.lua"), include_str!("restore.lua"), include_str!("reclaim.lua"));
 pub(super) const HEARTBEAT: &str = concat!(
     include_str!("heartbeat/arguments.lua"),
+    include_str!("heartbeat/state.lua"),
     include_str!("heartbeat/info.lua"),
     include_str!("heartbeat/lag.lua"),
+    include_str!("heartbeat/publish.lua"),
+    include_str!("heartbeat/revocations.lua"),
     include_str!("heartbeat/manifests.lua"),
     include_str!("heartbeat/fleet.lua"),
-    include_str!("heartbeat/publish.lua"),
     include_str!("heartbeat/registry.lua"),
     include_str!("heartbeat/copies.lua"),
     include_str!("heartbeat/epoch.lua"),
+    include_str!("heartbeat/quarantine.lua"),
     include_str!("heartbeat/old_primary.lua"),
     include_str!("heartbeat/absent.lua"),
     include_str!("heartbeat/assignment.lua"),
@@ -108,6 +116,8 @@ pub(super) fn group(clock: &str, access: GroupAccess) -> String {
     include_str!("group.lua")
         .replace("{{bulk}}", &is_bulk.to_string())
         .replace("{{clock}}", clock)
-        .replace("{{raise_floor}}", include_str!("raise_floor.lua"))
+        .replace("{{release_one}}", include_str!("group_release.lua"))
+        .replace("{{acquire_one}}", include_str!("group_acquire.lua"))
+        .replace("{{set_floor_state}}", include_str!("raise_floor.lua"))
         .replace("{{decide}}", &decide.concat())
 }

@@ -18,31 +18,36 @@ local function query()
 {{query}}
 end
 
+-- The latest expiry among the registry entries of the processes that the epoch awaits. Nil if there
+-- is none, or if they can't be read.
+local function latest_awaited_expiry()
+  -- In a Cluster, the set's name ends in the hash tag of `EPOCH_KEY`, `<prefix>:life<hash tag>`.
+  local hash_tag = string.sub(EPOCH_KEY, string.len('{{prefix}}:life') + 1)
+  -- There, the last entry is a dummy, so two are read. An error table has no entries.
+  local entries = redis.pcall('ZRANGE', '{{prefix}}:awaited' .. hash_tag, '-2', '-1', 'WITHSCORES')
+  for i = #entries - 1, 1, -2 do
+    if entries[i] ~= '{{DUMMY_ENTRY}}' then return tonumber(entries[i + 1]) end
+  end
+end
+
 local reply = query()
 if reply.err then return reply end
 
--- This is false if the client ignores epochs, and an error table while the key's slot migrates.
-local epoch_state = {{has_quarantine}} and (redis.pcall('GET', EPOCH_KEY) or '')
-if type(epoch_state) ~= 'string' then return { reply, now } end
+if not {{has_quarantine}} then return { reply, now } end
 
-local is_closed = string.find(epoch_state, '^%x+ %d+ [1-9]')
+local epoch_state = redis.pcall('GET', EPOCH_KEY) or ''
+-- The read fails with an error table while the key's Cluster slot migrates.
+if type(epoch_state) == 'table' then return { reply, now } end
+
+local epoch_start = string.match(epoch_state, '^%x+ (%d+) [1-9]')
+local is_closed = epoch_start ~= nil
 if not is_closed then return { reply, now, epoch_state } end
 
--- A sorted set has the awaited processes, scored by the expiry of their registry entries. In a
--- Cluster, its name ends in the same hash tag as `EPOCH_KEY`, which is `<prefix>:life<hash tag>`.
-local hash_tag = string.sub(EPOCH_KEY, string.len('{{prefix}}:life') + 1)
--- In a Cluster, the last entry is a dummy, so two are needed to find the latest expiry.
-local entries = redis.pcall('ZRANGE', '{{prefix}}:awaited' .. hash_tag, '-2', '-1', 'WITHSCORES')
+local latest_expiry = latest_awaited_expiry()
+if not latest_expiry then return { reply, now, epoch_state } end
 
--- Estimate when the wait ends. Before this limit, an entry may outlast its stored expiry (see
--- `heartbeat/lag.lua`), so report the limit. After it, report the expiry of the last real entry.
-local epoch_start = string.match(epoch_state, ' (%d+)')
-local wait_limit = epoch_start + {{unlisted_limit}}
-local awaited_until
-for i = 1, #entries, 2 do
-  local process, expiry = entries[i], entries[i + 1]
-  if process ~= '{{DUMMY_ENTRY}}' then
-    awaited_until = tonumber(now) < wait_limit and wait_limit or tonumber(expiry)
-  end
-end
-return { reply, now, epoch_state, awaited_until }
+-- For `{{unlisted_limit}}` after a data loss, an entry may outlast its stored expiry (see
+-- `heartbeat/lag.lua`). Until then, the end of that time is the better estimate.
+local lag_end = epoch_start + {{unlisted_limit}}
+if tonumber(now) < lag_end then return { reply, now, epoch_state, lag_end } end
+return { reply, now, epoch_state, latest_expiry }

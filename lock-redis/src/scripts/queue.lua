@@ -7,16 +7,17 @@
 --   <id>        its position
 --
 -- `since` is when the waiter joined, and `channel` is the pub/sub channel of its process. The rest
--- is its request (see `lease.lua`), with 0 permits for an exclusive one.
+-- is its request (see `lease.lua`), with 0 permits for an exclusive one. The `-` is a fixed filler.
 --
 -- Positions run from the record's `head` to its `tail`, with holes where waiters have left. The
 -- ticket is a waiter's right to its position. It expires unless the waiter's process keeps polling,
--- so a dead waiter can't block the queue.
+-- so a dead waiter can't block the queue. The record also has the `waiter_count`, the semaphore
+-- limit that waiters ask for (`waiter_limit`), and how many ask for one (`limited_waiters`).
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua       now
 --   record.lua      now_us, checked_read, record_ttl_ms
---   tombstones.lua  has_tombstone
+--   tombstones.lua  has_marker
 
 -- Returns the waiter at this position, or nil for a hole.
 local function waiter_at(record, position)
@@ -35,15 +36,14 @@ local function waiter_at(record, position)
 end
 
 -- So that not every waiter has to poll, a process can renew one ticket for all its waiters on a
--- key. That ticket is stored under the process's channel, in the record's set of expiring members.
--- The set mostly holds tombstones (ended ids), hence `has_tombstone`.
+-- key. That ticket is an expiring marker under the name of the process's channel.
 local function has_live_ticket(record, waiter)
   if waiter.ticket_expiry > now_us then return true end
 
   -- Many waiters share a channel, so each is looked up only once.
   record.ticket_cache = record.ticket_cache or {}
   if record.ticket_cache[waiter.channel] == nil then
-    record.ticket_cache[waiter.channel] = has_tombstone(record, waiter.channel) or false
+    record.ticket_cache[waiter.channel] = has_marker(record, waiter.channel) or false
   end
   return record.ticket_cache[waiter.channel]
 end
@@ -138,9 +138,10 @@ end
 -- The record remembers the semaphore limit that its waiters ask for, and a request with another
 -- limit is rejected. This clears that limit if no live waiter has one any more. It stops at the
 -- first that does, and removes the expired waiters on the way.
-local function refresh_waiter_limit(record)
+local function clear_unused_semaphore_limit(record)
   local has_live_waiter = false
-  for position = record.head, math.min(record.tail, record.head + {{MAX_QUEUE_STEPS}}) do
+  local first, last = record.head, math.min(record.tail, record.head + {{MAX_QUEUE_STEPS}})
+  for position = first, last do
     local waiter = waiter_at(record, position)
     if waiter and not has_live_ticket(record, waiter) then
       dequeue(record, waiter)
@@ -151,11 +152,11 @@ local function refresh_waiter_limit(record)
       -- A hole at the head need not be visited again.
       record.head, record.dirty = record.head + 1, true
     end
+  end
 
-    -- The whole queue has no live waiter with a limit.
-    if position == record.tail then
-      record.waiter_limit, record.limited_waiters, record.dirty = 0, 0, true
-      if not has_live_waiter then drop_queue(record) end
-    end
+  local has_reached_tail = first <= last and last == record.tail
+  if has_reached_tail then
+    record.waiter_limit, record.limited_waiters, record.dirty = 0, 0, true
+    if not has_live_waiter then drop_queue(record) end
   end
 end

@@ -1,6 +1,7 @@
 -- Reclaims leases: stores them and their releases again after a restart, failover or flush, which
 -- has begun a new epoch. The server may have lost any of them, so it may also still have leases
 -- that were released long ago. `restore.lua` handles the leases, and this file the releases.
+-- If a process returns too late, it counts as absent, and others reclaim its leases for it.
 --
 -- Keys:
 --   i       the record of lease i (see `record.lua`)
@@ -30,38 +31,33 @@
 --   shared.lua      remove_expired_shared
 --   lease.lua       find_lease, end_lease
 --   queue.lua       find_waiter, dequeue
---   late.lua        epoch_start, was_absent
---   restore.lua     epoch_id, has_new_lease, earlier_outcome, remove_shared_if, restore_lease
+--   late.lua        epoch_start, may_have_been_absent
+--   restore.lua     epoch_id, has_lease_from_epoch, earlier_outcome, remove_shared_if,
+--                   restore_lease
 
--- Whether the key has live leases, and all are from earlier epochs.
+-- Whether the key has live leases, and all are from earlier epochs. The record's epoch id is no
+-- proof either way: an acquire updates it even without a grant, and an epoch gets a new id when
+-- the first replica connects. So the token, which is a time, is checked too.
 local function has_only_old_leases(record)
-  -- An acquire may update the epoch id without a grant, so check the token too, which is a time.
-  local predates_epoch = record.epoch_id ~= epoch_id or record.last_token < epoch_start
+  local may_predate_epoch = record.epoch_id ~= epoch_id or record.last_token < epoch_start
   local has_lease = has_exclusive_lease(record) or record.held_permits > 0
-  -- An epoch's id can change, so another id alone does not rule out a lease from this epoch.
-  return predates_epoch and has_lease and not has_new_lease(record)
+  return may_predate_epoch and has_lease and not has_lease_from_epoch(record)
 end
 
--- Repeats a release that the server may have lost. Clients remember only the latest exclusive
--- release of a key, so such a release also ends the older leases that it must have followed.
-local function restore_release(record, request, token)
-  local ends_older_leases = not request.permits and has_only_old_leases(record)
+-- Ends the shared leases from before this token and this epoch. Newer ones stay.
+local function end_older_shared(record, token)
+  remove_shared_if(record, function(lease) return lease.token < math.min(token, epoch_start) end)
+end
 
-  -- End the older shared leases one by one, since newer ones may be stored alongside them.
-  if not request.permits and record.held_permits > 0 then
-    remove_shared_if(record, function(lease) return lease.token < math.min(token, epoch_start) end)
+local function expire_older_exclusive(record, token)
+  if has_exclusive_lease(record) and record.last_token < token then
+    record.expiry, record.dirty = now_us, true
   end
+end
 
-  -- There is nothing to do if the release has had its response, and no lease is left to end.
-  local has_response = request.state == '{{STATE_RELEASED}}'
-  if has_response and not ends_older_leases and not find_lease(record, request.id) then
-    -- A process that takes the caller for absent might otherwise restore the lease on its behalf.
-    if was_absent then add_tombstones(record, { request.id }) end
-    return {{RECLAIM_DONE}}
-  end
-
-  -- Replay both the grant and the release, so that a release that is still being retried finds
-  -- its id released.
+-- Replays both the grant and the release, so that a release that is still being retried finds its
+-- id released. The grant displaces an older exclusive lease.
+local function replay_release(record, request, token)
   local outcome = restore_lease(record, request, token)
   if outcome ~= {{RECLAIM_LOST}} then
     end_lease(record, request.id, find_lease(record, request.id))
@@ -69,11 +65,27 @@ local function restore_release(record, request, token)
     -- An earlier attempt has succeeded.
     outcome = earlier_outcome(record, request)
   end
+  return outcome
+end
 
-  -- If a tombstone has prevented the replay, the older lease is still there, so expire it.
-  if ends_older_leases and has_exclusive_lease(record) and record.last_token < token then
-    record.expiry, record.dirty = now_us, true
+-- Repeats a release that the server may have lost. Clients remember only the latest exclusive
+-- release of a key, so such a release also ends the older leases that it must have followed.
+local function restore_release(record, request, token)
+  local is_exclusive = not request.permits
+  local follows_stored_leases = is_exclusive and has_only_old_leases(record)
+  if is_exclusive and record.held_permits > 0 then end_older_shared(record, token) end
+
+  -- There is nothing to replay if the release has had its response, and no lease is left to end.
+  local has_response = request.state == '{{STATE_RELEASED}}'
+  if has_response and not follows_stored_leases and not find_lease(record, request.id) then
+    -- Keep other processes from restoring the lease on the caller's behalf.
+    if may_have_been_absent then add_tombstones(record, { request.id }) end
+    return {{RECLAIM_DONE}}
   end
+
+  local outcome = replay_release(record, request, token)
+  -- If a tombstone has prevented the replay, the older lease is still there.
+  if follows_stored_leases then expire_older_exclusive(record, token) end
   return outcome
 end
 
@@ -83,6 +95,7 @@ local function parse_request(i)
     string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ({{any_state}}) ({{any_usage}})$')
   local request = {
     ttl = math.max(tonumber(remaining), 1),
+    is_expired = tonumber(remaining) <= 1,
     granted = now_us - age,
     state = state,
     usage = usage,

@@ -180,16 +180,16 @@ local function save_record(record)
   if extras == '' then flag, extras = '{{NO_EXTRAS}}', '{{NO_EXTRAS}}' end
   local is_pinned = {{pinned}} and math.max(record.expiry, record.shared_until) > now_us
 
-  -- The record may soon expire or be evicted, so the floor must first be raised to its token. A
-  -- pinned floor is always written, to remove a TTL from before the eviction policy changed.
+  -- The record may soon expire or be evicted, so the floor must first be raised to its token. If
+  -- keys get no TTL, it is always written, to remove one from before the eviction policy changed.
   if {{pinned}} or (has_short_ttl and record.last_token > read_floor()) then
     local floor = string.format('%016d', math.max(record.last_token, read_floor()))
     -- The placeholders append `XX` and `PX <ms>`, where the settings call for them.
     redis.call('SET', floor_key, floor{{xx_option}}{{ttl_option}})
   end
 
-  -- A free record must have no grant time. In the stored format, a grant time allows other clients
-  -- to overwrite the lease in place, and their lease would then inherit this record's short TTL.
+  -- A free record must have no grant time. In the stored format, other clients may take
+  -- a grant time to mean that the record has the long TTL, and write a lease without setting one.
   if record.expiry <= now_us then record.granted = 0 end
 
   local text = string.format('{{MAGIC}} %s %s %016d %016d %016d %s%s %s %s %s',

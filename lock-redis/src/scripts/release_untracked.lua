@@ -4,9 +4,9 @@
 --
 -- Key: the record of the lock key (see `record.lua`)
 -- Arguments:
---   1  `<id> <kind of release> `
---   2  `<epoch id> <quarantine>`; the latter is usually empty, but not after a data loss
---   3  the channel of the calling process; `release.lua` reads these three
+--   1  `<id> <kind> `, as in `release.lua`
+--   2  `<epoch id> <epoch status>`. The status is empty while the epoch is known to be open.
+--   3  the channel of the calling process
 --   4  the channel for revocations
 -- Replies:
 --   {outcome, now} as in `release.lua`
@@ -27,6 +27,8 @@ local function release()
 end
 
 local id = string.sub(ARGV[1], 1, {{ID_LEN}})
+local epoch_status = string.sub(ARGV[2], {{EPOCH_ID_LEN}} + 2)
+-- Records are cached, so `release` works on this same table.
 local record = load_record(KEYS[1])
 remove_expired_shared(record)
 
@@ -40,7 +42,6 @@ if has_holder then
 end
 local reply = release()
 
-local has_quarantine = #ARGV[2] > {{EPOCH_ID_LEN}} + 1
 -- Either this call or an earlier attempt has ended the lease.
 local is_released = has_holder or reply[1] == {{RELEASE_ALREADY_DONE}}
 if is_released and has_tombstone(record, 'revoked ' .. id) then
@@ -48,8 +49,9 @@ if is_released and has_tombstone(record, 'revoked ' .. id) then
   -- that time.
   local banned_until = redis.call('ZSCORE', record.key .. ':t', 'revoked ' .. id)
   reply[3] = math.max(banned_until - BAN_MARGIN - now_us, 0)
-elseif reply[1] == {{RELEASE_UNKNOWN_ID}} and has_quarantine then
-  -- The server may have lost the lease. Reject its reclaim for as long as one can arrive.
+elseif reply[1] == {{RELEASE_UNKNOWN_ID}} and epoch_status ~= '' then
+  -- The server may have lost the lease. Reject its reclaim for as long as one can arrive: a new
+  -- epoch waits for the holder for at most `{{unlisted_limit}}`.
   add_tombstones(record, { id }, now_us + {{unlisted_limit}} + {{tombstone_ttl}})
   save_record(record)
 end

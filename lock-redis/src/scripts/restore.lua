@@ -2,18 +2,25 @@
 -- It decides which lease wins if the key's record has others.
 --
 -- The server may have lost releases too, so a stored lease may have ended long ago. Tokens give the
--- order: a lease with a lower token that conflicts with this one must have ended before it.
+-- order: a lease with a lower token that conflicts with this one must have ended before it. If
+-- the record lacks this lease, the first of these cases decides:
+--
+--   it has ended or was revoked                                   it is lost
+--   it is shared, and may be held beside the stored ones          it is added (`can_coexist`)
+--   the key has a greater token, or a live lease from this epoch  it is lost
+--   otherwise                                                     it replaces the stored leases
 --
 -- `request` is the lease as `grant` in `lease.lua` takes it, with `permits` only if it is shared.
 -- Its `hold` is HOLD_RELEASED if only its minimum hold is left. These fields matter too:
 --
 --   can_be_late  whether its holder has relied on it since the data loss. If the key may have had
 --                another holder meanwhile, the lease is late, and gets the marker `late <id>`.
+--   is_expired   whether it has no time left
 --   usage        when its holder has last relied on it, which only `is_late` reads
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   record.lua      now_us, read_floor, has_exclusive_lease
---   tombstones.lua  has_tombstone, is_retired, add_tombstones
+--   tombstones.lua  has_tombstone, is_retired, has_marker, add_markers
 --   shared.lua      read_shared, remove_shared, update_shared_until
 --   lease.lua       is_compatible, grant, find_lease, update_lease, renew_lease
 --   late.lua        epoch_start, is_late
@@ -24,7 +31,7 @@ local epoch_id = ARGV[#ARGV]
 
 -- Whether a lease that this epoch has granted is live. A reclaim must not displace it even with a
 -- greater token, which an old primary may have issued after the failover.
-local function has_new_lease(record)
+local function has_lease_from_epoch(record)
   -- A random epoch id that is stored on the server is also in its snapshots, so it proves nothing.
   if {{stored_epoch_id}} then return false end
 
@@ -47,9 +54,11 @@ local function can_coexist(record, request, token)
   if is_compatible(record, request) then return true end
 
   -- The request exceeds the limit, but some stored leases may have been released in lost writes. So
-  -- it is still restored, unless its limit differs, or this epoch has granted permits since.
-  local has_later_grant = record.epoch_id == epoch_id and record.last_token > token
-  return not limits_differ(record, request) and not has_later_grant and not has_new_lease(record)
+  -- it is still restored, unless its limit differs, or this epoch has granted permits since. Such a
+  -- grant shows in a greater token under the current epoch id, or in a lease from this epoch.
+  local has_greater_token_here = record.epoch_id == epoch_id and record.last_token > token
+  return not limits_differ(record, request)
+    and not has_greater_token_here and not has_lease_from_epoch(record)
 end
 
 -- Whether the server has lost a downgrade of this lease.
@@ -61,7 +70,7 @@ end
 
 -- The outcome for a lease that is already stored, perhaps by a late reclaim.
 local function earlier_outcome(record, request)
-  local was_late = request.can_be_late and has_tombstone(record, 'late ' .. request.id)
+  local was_late = request.can_be_late and has_marker(record, 'late ' .. request.id)
   return was_late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
 end
 
@@ -76,18 +85,22 @@ end
 -- Two limits are never in use at once, so older permits with another limit must have ended before
 -- this lease was granted. Read locks have no limit, and may still be held.
 local function remove_permits_of_old_limit(record, request, token)
-  if request.permits and limits_differ(record, request) and not has_new_lease(record) then
+  if request.permits and limits_differ(record, request) and not has_lease_from_epoch(record) then
     remove_shared_if(record, function(lease) return lease.limit > 0 and lease.token <= token end)
   end
 end
 
+-- Whether a lease or request was released, so that only its minimum hold is left.
+local function is_only_hold(lease)
+  return lease.hold == '{{HOLD_RELEASED}}'
+end
+
 -- The server has the lease, but may have lost an extension, a downgrade or a release.
 local function update_stored_lease(record, request, token, lease)
-  if lease.hold == '{{HOLD_RELEASED}}' and request.hold ~= '{{HOLD_RELEASED}}' then
-    return {{RECLAIM_LOST}}
-  end
+  -- The server has seen a release that the caller does not know of.
+  if is_only_hold(lease) and not is_only_hold(request) then return {{RECLAIM_LOST}} end
 
-  if request.hold == '{{HOLD_RELEASED}}' then
+  if is_only_hold(request) then
     update_lease(record, request.id, lease, now_us + request.ttl, request.hold)
   else
     renew_lease(record, request.id, lease, request.ttl)
@@ -108,18 +121,43 @@ local function update_stored_lease(record, request, token, lease)
   return earlier_outcome(record, request)
 end
 
+local function remove_all_shared(record)
+  -- These are the two Redis keys of `shared.lua`.
+  redis.call('DEL', record.key .. ':s', record.key .. ':x')
+  record.held_permits, record.shared_limit, record.limited_leases, record.shared_until = 0, 0, 0, 0
+end
+
+-- Unlike a new grant, this leaves the record its epoch id and its greatest token.
+local function store_with_old_token(record, request, token)
+  local greatest_token = math.max(record.last_token, token)
+  request.epoch_id = record.epoch_id
+  -- `release_fast.lua` takes a token that equals its grant time for a fresh one, and then does not
+  -- read the floor. This token is old, so the two must differ.
+  if request.granted == token then request.granted = token - 1 end
+  grant(record, request, token)
+  record.last_token = greatest_token
+end
+
+-- The marker informs a holder that misses this reply. It lasts as long as the lease blocks the key,
+-- or for the default time if the lease has expired.
+local function mark_late(record, request)
+  local expiry
+  if not request.is_expired then expiry = find_lease(record, request.id).expiry end
+  add_markers(record, { 'late ' .. request.id }, expiry)
+end
+
 -- Stores a lease that the server lacks, unless it has ended or was superseded.
 local function store_missing_lease(record, request, token)
   -- The minimum hold of a released lease is restored even if its id counts as released here. The
   -- release may have reached a flushed server before this call, and found nothing to hold.
-  local is_only_hold = request.hold == '{{HOLD_RELEASED}}'
-  local has_ended = (not is_only_hold and is_retired(record, request.id))
+  local has_ended = (not is_only_hold(request) and is_retired(record, request.id))
     or has_tombstone(record, 'revoked ' .. request.id)
   if has_ended then return {{RECLAIM_LOST}} end
 
   remove_permits_of_old_limit(record, request, token)
   local coexists = can_coexist(record, request, token)
-  local is_superseded = not coexists and (record.last_token > token or has_new_lease(record))
+  local is_superseded =
+    not coexists and (record.last_token > token or has_lease_from_epoch(record))
   if is_superseded then return {{RECLAIM_LOST}} end
 
   -- A grant in this epoch shows in the record's token, or if that record is gone, in the token
@@ -128,27 +166,9 @@ local function store_missing_lease(record, request, token)
     and is_late(math.max(record.last_token, read_floor()), token, request.usage)
 
   -- Older leases that conflict with this one must have ended before it was granted.
-  if not coexists and record.held_permits > 0 then
-    redis.call('DEL', record.key .. ':s', record.key .. ':x')
-    record.held_permits, record.shared_limit, record.limited_leases = 0, 0, 0
-    record.shared_until = 0
-  end
-
-  -- This is not a new grant, so the record keeps its epoch id and its greatest token.
-  local last_token = math.max(record.last_token, token)
-  request.epoch_id = record.epoch_id
-  -- `release_fast.lua` takes a token that equals its grant time for a fresh one, and then does not
-  -- read the floor. This token is old, so the two must differ.
-  if request.granted == token then request.granted = token - 1 end
-  grant(record, request, token)
-  record.last_token = last_token
-
-  -- The tombstone informs a holder that misses this reply. It lasts as long as the lease blocks the
-  -- key, or for the tombstone TTL if the lease has no time left (its TTL is then 1 µs).
-  if late then
-    local tombstone_expiry = request.ttl > 1 and find_lease(record, request.id).expiry
-    add_tombstones(record, { 'late ' .. request.id }, tombstone_expiry)
-  end
+  if not coexists and record.held_permits > 0 then remove_all_shared(record) end
+  store_with_old_token(record, request, token)
+  if late then mark_late(record, request) end
   return late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
 end
 

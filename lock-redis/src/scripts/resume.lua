@@ -20,7 +20,7 @@
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua       now
 --   record.lua      now_us, load_record, save_record
---   tombstones.lua  has_tombstone, is_retired, add_tombstones
+--   tombstones.lua  is_retired, add_tombstones, has_marker
 --   hold.lua        is_held
 --   shared.lua      remove_expired_shared
 --   lease.lua       next_token, grant, find_lease, renew_lease, is_released_in_hold
@@ -70,7 +70,7 @@ end
 
 -- After a data loss, another process may have restored the old lease too late (see `late.lua`).
 -- The key may then have had another holder, so that lease can't be resumed.
-local old_lease = not has_tombstone(record, 'late ' .. old_id) and find_lease(record, old_id)
+local old_lease = not has_marker(record, 'late ' .. old_id) and find_lease(record, old_id)
 -- Only a live exclusive lease can be resumed. A shared one has `permits`.
 if not is_held(old_lease) or old_lease.permits then
   return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_LEASE}}, '' })

@@ -4,7 +4,7 @@
 -- Key: the record of the lock key (see `record.lua`)
 -- Arguments:
 --   1  the epoch id
---   2  the quarantine; these two say whether the server may grant (see `epoch.lua`)
+--   2  the epoch's status; these two say whether the server may grant (see `epoch.lua`)
 --   3  the channel on which holders learn of revocations
 --   4  the token of the one lease to revoke, or empty for all
 -- Reply: {how much longer the leases would have lasted, their ids...}
@@ -17,16 +17,15 @@
 --   epoch.lua       serve_if_open
 --   ban.lua         ban_reclaims
 
-local epoch_id, quarantine, channel = ARGV[1], ARGV[2], ARGV[3]
+local epoch_id, epoch_status, channel = ARGV[1], ARGV[2], ARGV[3]
 local only_token = tonumber(ARGV[4])
 
 local record = load_record(KEYS[1])
 remove_expired_shared(record)
--- Until when the revoked leases would have lasted. This assumes that all are revoked.
-local latest_expiry = math.max(record.expiry, record.shared_until, now_us)
+local expiry_of_all = math.max(record.expiry, record.shared_until, now_us)
 
--- Each of these three returns the ids that it has revoked. Shared leases are stored in the hash
--- `<record>:s`, and their ids also in the sorted set `<record>:x`.
+-- Each of these three returns the ids that it has revoked, and until when those would have lasted.
+-- Shared leases are stored in the hash `<record>:s`, and their ids in the sorted set `<record>:x`.
 
 local function revoke_exclusive()
   local id = record.id
@@ -37,44 +36,43 @@ local function revoke_exclusive()
   -- The holder may try to restore the lease after a data loss. Not every client checks the
   -- tombstone then, but all give up if the key has a greater token.
   record.last_token = record.last_token + 1
-  return { id }
+  return { id }, expiry_of_all
 end
 
--- Also sets `latest_expiry` to the expiry of that lease.
 local function revoke_shared_with_token(token)
   for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, -1)) do
     local candidate = read_shared(record, id)
     if candidate and candidate.token == token then
       local lease = find_lease(record, id)
-      latest_expiry = lease.expiry
       remove_shared(record, id, lease)
       if record.held_permits > 0 then update_shared_until(record) end
-      return { id }
+      return { id }, lease.expiry
     end
   end
-  return {}
+  return {}, expiry_of_all
 end
 
 local function revoke_all_shared()
   local ids = redis.call('ZRANGE', record.key .. ':x', 0, -1)
   redis.call('DEL', record.key .. ':s', record.key .. ':x')
   record.held_permits, record.shared_limit, record.limited_leases, record.shared_until = 0, 0, 0, 0
-  return ids
+  return ids, expiry_of_all
 end
 
-local ids = {}
+local ids, latest_expiry = {}, expiry_of_all
 if has_exclusive_lease(record) and (not only_token or only_token == record.last_token) then
-  ids = revoke_exclusive()
+  ids, latest_expiry = revoke_exclusive()
 elseif record.held_permits > 0 and only_token then
-  ids = revoke_shared_with_token(only_token)
+  ids, latest_expiry = revoke_shared_with_token(only_token)
 elseif record.held_permits > 0 then
-  ids = revoke_all_shared()
+  ids, latest_expiry = revoke_all_shared()
 end
 
 if #ids > 0 then
   local message_suffix = ' ' .. record.key
+  -- This notifies the holders and stores the tombstones, which marks the record as dirty.
   ban_reclaims(record, ids, latest_expiry, channel, message_suffix)
-  serve_if_open(record, epoch_id, quarantine)
+  serve_if_open(record, epoch_id, epoch_status)
 end
 if record.dirty then save_record(record) end
 

@@ -9,12 +9,13 @@
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua  now
 
--- Returns nil or false unless the server has this epoch id. If it has, the result is the text of
--- `INFO replication`, from which the heartbeat counts the replicas.
+-- Returns whether the server has this epoch id, and the text of `INFO replication`, from which the
+-- heartbeat counts the replicas.
 local function verify_epoch_id(epoch_id)
   -- A stored epoch id can't reveal a failover, so replicas don't matter, and none is reported.
   if {{stored_epoch_id}} then
-    return redis.call('GET', '{{prefix}}:mark') == epoch_id and 'connected_slaves:0'
+    local info_without_replicas = 'connected_slaves:0'
+    return redis.call('GET', '{{prefix}}:mark') == epoch_id, info_without_replicas
   end
 
   local replication_info = redis.call('INFO', 'replication')
@@ -26,7 +27,7 @@ local function verify_epoch_id(epoch_id)
   local is_match = string.find(server_info, 'run_id:' .. run_id, 1, true)
     and string.find(replication_info, 'master_replid:' .. replid, 1, true)
     and #epoch_id == {{EPOCH_ID_LEN}}
-  return is_match and replication_info
+  return is_match, replication_info
 end
 
 -- Whether this server was a replica before. Only then does it have a second replication offset.
@@ -45,9 +46,11 @@ local function is_same_epoch(earlier_id, current_id)
   return is_same_process and not was_promoted(redis.call('INFO', 'replication'))
 end
 
--- Whether a value with another server's epoch id came by slot migration, which loses nothing. The
--- alternatives are a restart and a failover. It was no restart if the value was written while this
--- server was running, and no failover if its writer is not the primary that this server replaced.
+-- Whether a value with another server's epoch id came by slot migration, which loses nothing. That
+-- takes two conditions:
+--
+--   - It was written while this server was running, which rules out a restart.
+--   - Its writer differs from the primary that this server replaced, which rules out a failover.
 local function was_migrated(epoch_id, written_at)
   if not ({{cluster}} and written_at) then return false end
 

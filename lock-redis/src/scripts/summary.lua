@@ -16,7 +16,7 @@
 --   record.lua    load_record, save_record, has_exclusive_lease
 --   shared.lua    remove_expired_shared
 --   lease.lua     find_lease
---   queue.lua     refresh_waiter_limit
+--   queue.lua     clear_unused_semaphore_limit
 --   describe.lua  describe
 --   builder.rs    floor_key
 
@@ -35,7 +35,9 @@ local function summarize(key)
   local record = load_record(key)
   remove_expired_shared(record)
   -- If only waiters have a limit, it must not be reported once they have all expired.
-  if record.limited_leases == 0 and waiters_have_limit(record) then refresh_waiter_limit(record) end
+  if record.limited_leases == 0 and waiters_have_limit(record) then
+    clear_unused_semaphore_limit(record)
+  end
   if record.dirty then save_record(record) end
 
   local exclusive_lease = {{SUMMARY_NONE}}

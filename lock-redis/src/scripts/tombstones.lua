@@ -1,8 +1,8 @@
 -- Remembers the lease ids that have ended, so that a delayed request can't bring a lease back.
 --
 -- The record's `released` column has the last few released ids, which costs no extra command. Other
--- ids get a tombstone: a member of the sorted set `<record>:t`, scored by its expiry. That set also
--- holds two other kinds of expiring markers, which the same functions read and write:
+-- ids get a tombstone: a member of the sorted set `<record>:t`, scored by its expiry. That set has
+-- two kinds of tombstones, and two kinds of markers, which don't mean that anything has ended:
 --
 --   <id>          the id has ended, so a delayed duplicate of its acquire must be rejected
 --   revoked <id>  the lease was revoked, and must not be reclaimed (restored after a data loss)
@@ -25,10 +25,10 @@ local function was_released(record, id)
   local short_id = string.sub(id, 1, {{SHORT_ID_LEN}})
   if string.find(record.released_ids, short_id, 1, true) then return true end
 
-  -- The latest exclusive lease is not in that column yet. It is still in the record,
-  return record.id == id
-    -- where a release has either zeroed its expiry, or left a minimum hold that is over by now.
-    and (record.expiry == 0 or (record.hold == '{{HOLD_RELEASED}}' and record.expiry <= now_us))
+  -- The latest exclusive lease is not in that column yet, but still in the record. A release has
+  -- either zeroed its expiry, or left a minimum hold, which must be over by now.
+  if record.id ~= id then return false end
+  return record.expiry == 0 or (record.hold == '{{HOLD_RELEASED}}' and record.expiry <= now_us)
 end
 
 local function has_tombstone(record, member)
@@ -59,3 +59,6 @@ local function add_tombstones(record, members, expiry)
   redis.call('PEXPIRE', key, string.format('%d', ttl_ms))
   record.dirty = true
 end
+
+-- Markers are stored just like tombstones.
+local has_marker, add_markers = has_tombstone, add_tombstones

@@ -1,5 +1,5 @@
--- The keys, arguments and shared state of the heartbeat script. It consists of the files in this
--- folder, with this one first. `main.lua` has the steps and the replies.
+-- The keys and arguments of the heartbeat script. It consists of the files in this folder,
+-- with this one first. `main.lua` has the steps and the replies.
 --
 -- A heartbeat renews a client process's entry in the registry, which lists who may hold leases.
 -- After a restart, failover or flush, the server begins a new epoch. That stays closed to new locks
@@ -25,13 +25,15 @@ local item_expiries_key = KEYS[6]
 
 local now_us = tonumber(now)
 
+local EPOCH_KINDS = { new = 'unknown', back = 'used_later_epoch', kept = 'open_before_move' }
+
 -- Parses what the caller knows of this epoch. The text begins with one of these:
 --
---   text          kind    meaning
---   <start>       'same'  an earlier heartbeat has returned this start time
---   new           'new'   the caller knows nothing yet
---   back          'back'  the caller returns to this server from a later epoch elsewhere
---   kept <start>  'kept'  the epoch was open before the registry moved to another Cluster slot
+--   text          kind                meaning
+--   <start>       'known'             an earlier heartbeat has returned this start time
+--   new           'unknown'           this is the caller's first heartbeat in the epoch
+--   back          'used_later_epoch'  the caller returns from a later epoch on another server
+--   kept <start>  'open_before_move'  it was open before the registry moved to another Cluster slot
 --
 -- After the registry has moved, these may follow:
 --
@@ -40,11 +42,15 @@ local now_us = tonumber(now)
 local function parse_known_epoch(text)
   local start = string.match(text, '^%d+')
   return {
-    kind = start and 'same' or string.match(text, '^%a+'),
+    kind = start and 'known' or EPOCH_KINDS[string.match(text, '^%a+')],
     start = start or string.match(text, '^kept (%d+)'),
     earlier_id = string.match(text, ' as (%x+)'),
     flushes = tonumber(string.match(text, ' after (%d+)$') or ''),
   }
+end
+
+local function nil_if_empty(text)
+  if text ~= '' then return text end
 end
 
 -- Three lists follow the 29 fixed arguments. Each of their items has three arguments:
@@ -62,64 +68,77 @@ local caller = {
   epoch_id = ARGV[1],
   known_epoch = parse_known_epoch(ARGV[2]),
   name = ARGV[3],
-  -- The expiry of its entry as it last saw it, or empty. Only that entry may be shortened.
-  registered_until = ARGV[4],
-  -- The TTL of its entry, if the epoch is open and the server has no replicas. 0 asks for no entry.
-  standalone_entry_ttl = ARGV[5],
-  -- The TTL in all other cases, where an old primary may keep serving it.
-  full_entry_ttl = ARGV[6],
-  -- Whether it wants no entry in either case, as when it shuts down.
-  is_deregistering = ARGV[6] == '0',
-  min_quarantine = ARGV[7],
+  -- Whether it only sends queries. Its settings may differ from those of the holders.
+  only_queries = ARGV[27] == '1',
+  min_quarantine = tonumber(ARGV[7]),
   -- The latest time that it has seen on any server's clock.
-  latest_time = ARGV[8],
-  -- Whether it wants a copy of the registry:
-  --   empty     no
-  --   all       yes
-  --   a number  yes, but a summary will do if there are more entries than that
-  read_limit = ARGV[9],
-  -- The head of its manifest (see `manifests.lua`), without the first three words, which the script
-  -- adds. Empty if it uses no manifests.
-  manifest_tail = ARGV[10],
-  -- The third word: how it finds the primary, such as `sentinels`. The first of these two is for a
-  -- server without replicas.
-  setup = ARGV[11],
-  setup_with_replicas = ARGV[12],
-  -- A line `<manifest number> <process>` for each absent process whose leases it has reclaimed.
-  reclaimed_for = ARGV[13],
-  -- Whether it is about to reclaim its own leases, so that the epoch must await its next call.
-  is_reclaiming = ARGV[14] == 'reclaiming',
+  latest_time = tonumber(ARGV[8]),
+  -- The end of its manifest's head (see `manifests.lua`), or nil if it uses no manifests.
+  manifest_tail = nil_if_empty(ARGV[10]),
   -- A line `<time to keep> <lease id>` for each revocation that it reports.
   revocations = ARGV[15],
-  -- `<epoch> <time>` of its copy of the whole registry, or empty if it has none.
-  copy_origin = ARGV[16],
-  -- What it knows of a registry that was too large to copy (see `update_unnamed` in `fleet.lua`).
-  fleet_summary = ARGV[17],
-  -- How long it would get to reclaim for absent processes (see `assignment.lua`).
-  assignment_ttl = ARGV[18],
-  -- Whether that work has made progress since its last call.
-  has_progressed = ARGV[19] == '1',
+  -- The manifest pieces that it uploads, as `pieces[process][number]`.
+  pieces = {},
+}
+
+-- Its entry in the registry. A TTL of 0 asks for no entry.
+caller.entry = {
+  -- The expiry that it last saw, as the server spells it, or nil.
+  seen_expiry = nil_if_empty(ARGV[4]),
+  -- The TTL if the epoch is open and the server has no replicas.
+  standalone_ttl = tonumber(ARGV[5]),
+  -- The TTL in all other cases, where an old primary may keep serving it.
+  full_ttl = tonumber(ARGV[6]),
+  -- Whether it wants no entry in either case, as when it shuts down.
+  is_deregistering = ARGV[6] == '0',
+  -- The TTL before this call. If the new one is longer, `publish.lua` tells other processes.
+  previous_ttl = tonumber(ARGV[25]),
+  -- The start of the names of the channels for such messages.
+  channel_prefix = ARGV[24],
+  -- Whether new pieces of its manifest need such a message too.
+  publishes_pieces = ARGV[26] == '1',
+}
+
+-- Its copy of the registry.
+caller.copy = {
+  -- Whether this call uploads one that has entries.
+  is_uploaded = copy_index ~= removals_index,
+  -- Whether it wants a new one.
+  is_wanted = ARGV[9] ~= '',
+  -- Above this many entries, a summary will do instead (see `fleet.lua`). Nil if it never will.
+  summary_above = string.match(ARGV[9], '^%d+$'),
+  -- What it knows of a registry that was too large to copy, which `fleet.lua` parses.
+  report = ARGV[17],
+}
+-- In which epoch and when it has read the whole registry. Both are nil if it never has.
+caller.copy.epoch, caller.copy.time = string.match(ARGV[16], '^(%S+) (%d+)$')
+-- How long ago the copy was read, and its lag then (see `lag.lua`). Both may be nil.
+caller.copy.age, caller.copy.lag = string.match(ARGV[23], '^(%d+) (%d+)$')
+
+-- How it finds the primary, and what it knows of a failover.
+caller.failover = {
+  -- The `setup` of its manifest, such as `sentinels`, for a server without and with replicas.
+  setup = ARGV[11],
+  setup_with_replicas = ARGV[12],
   -- How many replicas a promoted server needs to begin its epoch; 0 if a majority names it primary.
   needed_replicas = tonumber(ARGV[20]),
   -- Since when all replicas that the Sentinels know, including the old primary, have been following
   -- this server. Nil if that is unknown.
-  followed_since = tonumber(ARGV[21]),
+  demoted_at = tonumber(ARGV[21]),
   -- Whether its Sentinels have failed over since it last saw an open epoch.
-  has_failed_over = ARGV[22] == '1',
-  -- Empty, or `<how long ago its copy of the registry was read> <the lag then>` (see `lag.lua`).
-  copy_age = ARGV[23],
-  -- The start of the names of the channels for registry entries (see `publish.lua`).
-  channel_prefix = ARGV[24],
-  -- The TTL of its entry so far. A longer one is published on those channels.
-  previous_ttl = tonumber(ARGV[25]),
-  -- Whether the new pieces of its manifest must be published too.
-  publishes_pieces = ARGV[26] == '1',
-  -- Whether it only sends queries. Its settings may differ from those of the holders.
-  only_queries = ARGV[27] == '1',
-  -- Whether it has sent a copy of the registry that has entries.
-  has_copy = copy_index ~= removals_index,
-  -- The manifest pieces that it uploads, as `pieces[process][number]`.
-  pieces = {},
+  has_happened = ARGV[22] == '1',
+}
+
+-- Its reclaims.
+caller.reclaim = {
+  -- Whether it is about to reclaim its own leases, so that the epoch must await its next call.
+  is_pending = ARGV[14] == 'reclaiming',
+  -- A line `<manifest version> <process>` for each absent process whose leases it has reclaimed.
+  done_for = ARGV[13],
+  -- How long it would get to reclaim for absent processes (see `assignment.lua`).
+  assignment_ttl = tonumber(ARGV[18]),
+  -- Whether that work has made progress since its last call.
+  has_progressed = ARGV[19] == '1',
 }
 
 for i = pieces_index, copy_index - 1, 3 do
@@ -127,23 +146,3 @@ for i = pieces_index, copy_index - 1, 3 do
   caller.pieces[process] = caller.pieces[process] or {}
   caller.pieces[process][number] = text
 end
-
--- What `INFO` says about the server. `info.lua` lists the fields.
-local server = {}
-
--- The epoch's state, as strings in the format of `epoch_key`. `epoch.lua` sets both.
-local epoch_start, closed_until
-
--- The value of `closed_until` in an open epoch.
-local OPEN = '0'
-
-local function is_open()
-  return closed_until == OPEN
-end
-
--- For the reply: pairs of an absent process and the manifest head that the caller should reclaim.
-local to_reclaim = {}
--- For the reply: pairs of a process whose manifest lacks pieces, and its last stored piece.
-local to_upload = {}
--- How many more bytes of manifests the reply may carry.
-local bytes_left = {{MAX_REPLY_BYTES}}

@@ -15,7 +15,8 @@
 --   <pieces>...
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
---   arguments.lua  now_us, caller, epoch_start
+--   arguments.lua  now_us, caller
+--   state.lua      epoch_start
 
 -- Returns the command's reply, or an empty table if the ACL forbids it. A denied call would add an
 -- entry to the server's ACL log. Some servers lack `acl_check_cmd`, hence the `pcall`.
@@ -29,7 +30,7 @@ end
 local function pick_channel()
   local channels = {}
   for number = 0, {{LAST_ENTRY_CHANNEL}} do
-    table.insert(channels, caller.channel_prefix .. number)
+    table.insert(channels, caller.entry.channel_prefix .. number)
   end
 
   -- The reply alternates between channels and their counts.
@@ -64,9 +65,9 @@ local function publish_entry(old_expiry, expiry, entry_ttl, manifest)
   -- An entry has a margin that covers one routine renewal. A new entry always exceeds that.
   local is_much_later = expiry > (old_expiry or 0) + {{registration_margin}}
   -- The caller may now take longer leases, which would outlast the copied entry.
-  local has_longer_ttl = entry_ttl > caller.previous_ttl
+  local has_longer_ttl = entry_ttl > caller.entry.previous_ttl
   -- The caller has long leases, and asks that others get the pieces which list them at once.
-  local has_new_pieces = caller.publishes_pieces and next(own_uploads())
+  local has_new_pieces = caller.entry.publishes_pieces and next(own_uploads())
 
   if is_much_later or has_longer_ttl or has_new_pieces then
     publish_change(pick_channel(), 'entered', expiry, manifest)
@@ -76,7 +77,7 @@ end
 -- Publishes that the caller's entry was removed.
 local function publish_removal(old_expiry, manifest)
   -- A process that deregisters can't correct an outdated copy later, so all must know.
-  local channel_of_all = caller.channel_prefix .. 0
-  local channel = caller.is_deregistering and channel_of_all or pick_channel()
+  local channel_of_all = caller.entry.channel_prefix .. 0
+  local channel = caller.entry.is_deregistering and channel_of_all or pick_channel()
   publish_change(channel, 'left', math.max(old_expiry, now_us), manifest)
 end

@@ -10,9 +10,10 @@
 --   EXTEND_LOST
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
---   ../clock.lua  now
---   ../hold.lua   hold_outlasts_lease, is_held
---   value.lua     store_token, find_lease, renew_lease
+--   ../clock.lua    now
+--   ../hold.lua     hold_outlasts_lease, is_held
+--   companions.lua  store_token
+--   value.lua       find_lease, renew_lease
 
 local reply = { now }
 local values = redis.call('MGET', unpack(KEYS))

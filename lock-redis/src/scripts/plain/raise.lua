@@ -9,8 +9,9 @@
 --   RAISE_LOST
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
---   ../hold.lua  is_held
---   value.lua    store_token, find_lease, format_value
+--   ../hold.lua     is_held
+--   companions.lua  store_token
+--   value.lua       find_lease, format_value
 
 local key = KEYS[1]
 local token = ARGV[2]

@@ -17,17 +17,13 @@
 --   RECLAIM_LOST  it has ended, or another lease has the key
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
---   ../clock.lua  now
---   value.lua     LEASE_PATTERN, now_us, companion_prefix, to_ms, read_floor, store_token,
---                 find_lease, format_value, store_lease, renew_lease
---   ../late.lua   epoch_start, is_open, was_absent, is_late
+--   ../clock.lua    now
+--   companions.lua  now_us, companion_prefix, to_ms, read_floor, store_token
+--   value.lua       LEASE_PATTERN, find_lease, format_value, store_lease, renew_lease
+--   ../late.lua     epoch_start, counts_as_open, may_have_been_absent, is_late
 
--- A claim is what the client knows of lease i. `reclaim` adds three fields for the `restore_`
--- functions, once it has read what the server has:
---
---   replaces_older  the key had an older lease, which `reclaim` has deleted
---   is_key_free     the key has no value now, and has had no greater token
---   is_late         the key may have had another holder while this one relied on its lease
+-- A claim is what the client knows of lease i. Tokens are stored with 16 digits, so two of them can
+-- be compared as strings.
 local function parse_claim(i)
   local id, hold, holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
   local token, remaining, age, state, usage =
@@ -66,7 +62,7 @@ local function has_older_lease(claim, stored)
   if not stored.id or stored.id == claim.id or stored.token >= claim.token then return false end
   -- An epoch that is still closed has granted nothing. If `INFO` hides the server's identity, so
   -- that the epoch id is a stored one, the greater token always wins.
-  return {{stored_epoch_id}} or not is_open or tonumber(stored.token) < epoch_start
+  return {{stored_epoch_id}} or not counts_as_open or tonumber(stored.token) < epoch_start
 end
 
 local function is_claim_late(claim, stored)
@@ -78,48 +74,69 @@ local function is_claim_late(claim, stored)
   return is_late(greatest_token, tonumber(claim.token), claim.usage)
 end
 
--- Repeats a release. Returns whether the server had lost it.
-local function restore_release(claim, stored)
+-- Deletes an older lease from the key, and returns the claim's situation:
+--
+--   replaces_older   there was such a lease
+--   has_newer_token  the key has had a greater token
+--   is_key_free      it has not, and has no value now
+--   may_overlap      the key may have had another holder while this one relied on its lease
+local function make_way(claim, stored)
+  local situation = { replaces_older = has_older_lease(claim, stored) }
+  if situation.replaces_older then redis.call('DEL', claim.key) end
+
+  local has_value = stored.value and not situation.replaces_older
+  situation.has_newer_token = (stored.last_token or '') > claim.token
+  situation.is_key_free = not has_value and not situation.has_newer_token
+  situation.may_overlap = is_claim_late(claim, stored)
+  return situation
+end
+
+-- The three `restore_` functions return for how many ms the key is now blocked, or false if they
+-- have restored nothing.
+
+-- Repeats a release, if the server has lost it.
+local function restore_release(claim, stored, situation)
   local is_still_held = stored.id == claim.id and stored.state == '{{STATE_HELD}}'
   if is_still_held then redis.call('DEL', claim.key) end
 
   -- A release that is still being retried learns its outcome from the tombstone.
   local needs_outcome = claim.state == '{{STATE_RELEASING}}' and not stored.tombstone
-  if is_still_held or claim.replaces_older or (claim.is_key_free and needs_outcome) then
-    store_tombstone(claim, claim.is_late and '{{TOMBSTONE_LATE}}' or '{{TOMBSTONE_RELEASED}}')
-    return true
+  if is_still_held or situation.replaces_older or (situation.is_key_free and needs_outcome) then
+    local tombstone = situation.may_overlap and '{{TOMBSTONE_LATE}}' or '{{TOMBSTONE_RELEASED}}'
+    store_tombstone(claim, tombstone)
+    return 0
   end
 
-  -- Stop a process that takes the caller for absent from restoring the lease on its behalf.
-  if claim.state == '{{STATE_RELEASED}}' and was_absent and not stored.tombstone then
+  -- Another process may think that the caller is absent, and restore the lease. Prevent that.
+  if claim.state == '{{STATE_RELEASED}}' and may_have_been_absent and not stored.tombstone then
     store_tombstone(claim, '{{TOMBSTONE_ENDED}}')
   end
   return false
 end
 
--- Stores a lease that has a holder. Returns the key's Redis TTL in ms, or false.
-local function restore_held(claim, stored)
+-- Stores a lease that has a holder.
+local function restore_held(claim, stored, situation)
   local ttl = claim.remaining_ms * 1000
 
   -- The server has the lease, but may have lost an extension.
   if stored.id == claim.id and stored.state == '{{STATE_HELD}}' then
     return renew_lease(claim.key, find_lease(claim.key, stored.value, claim.id), ttl)
   end
-  if not claim.is_key_free or stored.tombstone then return false end
+  if not situation.is_key_free or stored.tombstone then return false end
 
   local ttl_ms = store_lease(claim.key, claim, ttl)
-  if ttl_ms and claim.is_late then
+  if ttl_ms and situation.may_overlap then
     redis.call('SET', claim.tombstone_key, '{{TOMBSTONE_LATE}}', 'PX', ttl_ms)
   end
   return ttl_ms
 end
 
--- Stores the minimum hold of a released lease. Returns the key's Redis TTL in ms, or false.
-local function restore_hold(claim, stored)
+-- Stores the minimum hold of a released lease.
+local function restore_hold(claim, stored, situation)
   if stored.id == claim.id then
     -- The server may have lost the release.
     redis.call('DEL', claim.key)
-  elseif not claim.is_key_free then
+  elseif not situation.is_key_free then
     return false
   end
 
@@ -128,7 +145,8 @@ local function restore_hold(claim, stored)
 
   redis.call('SET', claim.tombstone_key, '{{TOMBSTONE_RELEASED}}',
     'PX', ttl_ms + to_ms({{tombstone_ttl}}))
-  if claim.is_late then
+  -- A late lease counts as lost instead, but as in `restore_held`, only while it blocks the key.
+  if situation.may_overlap then
     redis.call('SET', claim.tombstone_key, '{{TOMBSTONE_LATE}}', 'PX', ttl_ms)
   end
   return ttl_ms
@@ -143,26 +161,21 @@ end
 
 local function reclaim(claim)
   local stored = read_stored(claim)
+  local situation = make_way(claim, stored)
 
-  claim.replaces_older = has_older_lease(claim, stored)
-  if claim.replaces_older then redis.call('DEL', claim.key) end
-  local has_newer_token = (stored.last_token or '') > claim.token
-  claim.is_key_free = (claim.replaces_older or not stored.value) and not has_newer_token
-  claim.is_late = is_claim_late(claim, stored)
-
-  -- How long the key is now blocked: 0 after a restored release, and false if nothing was restored.
   local blocked_ms
   if claim.state == '{{STATE_HELD}}' then
-    blocked_ms = restore_held(claim, stored)
+    blocked_ms = restore_held(claim, stored, situation)
   elseif claim.state == '{{STATE_ON_HOLD}}' then
-    blocked_ms = restore_hold(claim, stored)
+    blocked_ms = restore_hold(claim, stored, situation)
   else
-    blocked_ms = restore_release(claim, stored) and 0
+    blocked_ms = restore_release(claim, stored, situation)
   end
 
   if blocked_ms then
-    store_token(claim.key, has_newer_token and stored.last_token or claim.token, blocked_ms)
-    return claim.is_late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
+    local greatest_token = situation.has_newer_token and stored.last_token or claim.token
+    store_token(claim.key, greatest_token, blocked_ms)
+    return situation.may_overlap and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
   end
 
   -- Nothing was restored. But if the holder's work had ended before the key was granted again, it

@@ -1,4 +1,5 @@
--- Releases a lease on a plain key. Without argument 4, it leaves a tombstone and the last token.
+-- Releases a lease on a plain key. Unless argument 4 lets it delete everything, it leaves the key's
+-- last token, and a tombstone that says how the id has ended.
 --
 -- Key: the lock key, which other libraries lock too (`value.lua` has its format)
 -- Arguments (in the layout of `../release.lua`, so 2 and 3 are unused):
@@ -13,9 +14,10 @@
 --                                after a data loss, when its key may have had another holder
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
---   ../clock.lua  now
---   ../hold.lua   hold_end, is_held
---   value.lua     now_us, companion_prefix, to_ms, store_token, find_lease, format_value
+--   ../clock.lua    now
+--   ../hold.lua     hold_end, is_held
+--   companions.lua  now_us, companion_prefix, to_ms, store_token
+--   value.lua       find_lease, format_value
 
 local key = KEYS[1]
 local id, kind = string.match(ARGV[1], '^(%x+) (%w+) $')
@@ -24,43 +26,45 @@ local tombstone_key = companion_prefix(key) .. ':gone:' .. id
 
 local stored_value, tombstone = unpack(redis.call('MGET', key, tombstone_key))
 local lease = find_lease(key, stored_value, id)
--- False if the lease has expired or was released, and only its minimum hold is left.
-local has_holder = is_held(lease)
 
--- Delete the lease and its last token (`:plain`), unless that token is ahead of the clock. The
--- token floor keeps later tokens greater. There is no tombstone, so a retry finds no trace.
-if may_forget_id then
-  if not lease and not tombstone then return { {{RELEASE_UNKNOWN_ID}}, now } end
-  if has_holder and lease.token < now then
-    redis.call('DEL', key, companion_prefix(key) .. ':plain')
-    return now
-  end
+-- 'ended' also covers a lease that was released, and of which only the minimum hold is left.
+local state = 'ended'
+if is_held(lease) then
+  state = 'held'
+elseif lease and lease.hold ~= '{{HOLD_RELEASED}}' then
+  state = 'expired_in_hold'
 end
 
--- Unlike `has_holder`, this is also true for a lease that has expired during its minimum hold.
-local needs_release = lease and lease.hold ~= '{{HOLD_RELEASED}}'
+if may_forget_id and not lease and not tombstone then return { {{RELEASE_UNKNOWN_ID}}, now } end
+
+-- Release without a trace, by deleting the key's last token (`:plain`) too. Later tokens are still
+-- greater, since they are times. A token that is ahead of the clock takes the ordinary path.
+if may_forget_id and state == 'held' and lease.token < now then
+  redis.call('DEL', key, companion_prefix(key) .. ':plain')
+  return now
+end
+
 local remaining_hold_ms = 0
-if needs_release and kind ~= '{{KIND_ABANDON}}' then
+if state ~= 'ended' and kind ~= '{{KIND_ABANDON}}' then
   -- The grant time is in the future if the clock has stepped back.
   remaining_hold_ms = math.max(to_ms(hold_end(lease) - math.max(lease.granted, now_us)), 0)
 end
 
 -- Another process may have reclaimed the lease late without its holder knowing.
 local was_late = tombstone == '{{TOMBSTONE_LATE}}'
--- This call releases the lease in time, or an earlier attempt has.
-local counts_as_released = has_holder or tombstone == '{{TOMBSTONE_RELEASED}}'
+local was_released = tombstone == '{{TOMBSTONE_RELEASED}}'
 
 -- The tombstone rejects a delayed duplicate of the acquire, and tells a retry what happened.
 local new_tombstone = '{{TOMBSTONE_ENDED}}'
 if was_late then
   new_tombstone = '{{TOMBSTONE_LATE}}'
-elseif counts_as_released then
+elseif state == 'held' or was_released then
   new_tombstone = '{{TOMBSTONE_RELEASED}}'
 end
 redis.call('SET', tombstone_key, new_tombstone, 'PX', remaining_hold_ms + to_ms({{tombstone_ttl}}))
 
-if not needs_release then
-  return { counts_as_released and {{RELEASE_ALREADY_DONE}} or {{RELEASE_LOST}}, now }
+if state == 'ended' then
+  return { was_released and {{RELEASE_ALREADY_DONE}} or {{RELEASE_LOST}}, now }
 end
 
 store_token(key, lease.token, remaining_hold_ms)
@@ -71,5 +75,5 @@ else
   redis.call('DEL', key)
 end
 
-if was_late or not has_holder then return { {{RELEASE_LOST}}, now } end
+if was_late or state == 'expired_in_hold' then return { {{RELEASE_LOST}}, now } end
 return now

@@ -10,8 +10,9 @@
 --   the error `FOREIGN <key>` if another library or application has written the value
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `../mod.rs`). Names from other files:
---   value.lua     LEASE_PATTERN, companion_prefix, to_ms, store_token
---   announce.lua  announce_revocation
+--   companions.lua  companion_prefix, to_ms, store_token
+--   value.lua       LEASE_PATTERN
+--   announce.lua    announce_revocation
 
 local key, channel, only_token = KEYS[1], ARGV[3], ARGV[4]
 
