@@ -5,7 +5,7 @@
 -- Arguments:
 --   1  the lease id
 --   2  the epoch id
---   3  the quarantine; these two say whether the server may grant (see `epoch.lua`)
+--   3  the epoch's status; these two say whether the server may grant (see `epoch.lua`)
 --   4  how many permits to keep, or empty to downgrade an exclusive lease
 --   5  the channel of the calling process
 -- Replies:
@@ -23,7 +23,7 @@
 --   narrow.lua  narrow_lease
 
 local id = ARGV[1]
-local epoch_id, quarantine = ARGV[2], ARGV[3]
+local epoch_id, epoch_status = ARGV[2], ARGV[3]
 local permits_to_keep = tonumber(ARGV[4] or '')
 local caller_channel = ARGV[5]
 
@@ -60,6 +60,6 @@ else
 end
 
 local is_done = outcome == {{DOWNGRADE_DONE}}
-if is_done then serve_if_open(record, epoch_id, quarantine, caller_channel) end
+if is_done then serve_if_open(record, epoch_id, epoch_status, caller_channel) end
 if record.dirty then save_record(record) end
 return { now, outcome }

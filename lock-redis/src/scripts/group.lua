@@ -31,8 +31,8 @@
 -- stand for other files (see `parts.rs`):
 --
 --   set_floor_state  raise_floor.lua
---   release_one          group_release.lua
---   acquire_one          group_acquire.lua
+--   release_one      group_release.lua
+--   acquire_one      group_acquire.lua
 --   decide           a function with the general code
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:

@@ -9,7 +9,7 @@
 --   3  the start of a record: `lh1 - <epoch id>`
 --   4  the id of the lease to replace
 --   5  ignored
---   6  the quarantine: a time while the server grants nothing after a data loss (see `epoch.lua`)
+--   6  the epoch's status (see `epoch.lua`): after a data loss, until when nothing is granted
 -- Replies:
 --   {ACQUIRE_GRANTED, now, token, TTL}
 --   {ACQUIRE_HELD, now, REASON_LEASE, ''} if there is no such lease to replace
