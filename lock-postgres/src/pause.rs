@@ -1,9 +1,10 @@
-//! The pause of new locks after a failover or a restore, and the messages that explain it, with the
-//! formatting of their durations.
+//! The pause of new locks after a failover or a restore, and the messages that explain it.
+//! Those call the pause a *quarantine*.
 //!
 //! The server may have lost leases whose holders are still working, so it waits in two stages:
 //!
-//! 1. For the setting `failover_wait`, it refuses all requests. Replies call this the `quarantine`.
+//! 1. For the setting `failover_wait`, it refuses all requests. A reply's field `quarantine` says
+//!    for how much longer.
 //! 2. It then refuses a request until that request's TTL has passed since the failover, because a
 //!    lost lease on the key probably had the same TTL. This lasts at most [`MAX_TTL_WAIT`].
 
@@ -13,6 +14,7 @@ use leasehold::Ttl;
 
 use crate::{
     Failover,
+    duration_text::{seconds_rounded_up, whole_seconds},
     protocol::{Reply, Response},
     schema::LockSchema,
 };
@@ -25,8 +27,8 @@ pub(crate) const MAX_TTL_WAIT: Duration = Duration::from_mins(5);
 pub(crate) struct Pause {
     /// For how much longer all requests are refused.
     pub(crate) for_all: Duration,
-    /// For how much longer the longest TTL is refused. Zero if the server has not said so.
-    for_longest_ttl: Duration,
+    /// For how much longer the longest TTL is refused. `None` if the server has not said so.
+    for_longest_ttl: Option<Duration>,
     pub(crate) failover: Option<Failover>,
 }
 
@@ -34,14 +36,14 @@ impl Pause {
     /// Reads the response to a health check. `None` for any other response.
     pub(crate) fn of_health(response: &Response) -> Option<Self> {
         match *response {
-            Response::Quarantine(left) => Some(Self::without_cause(left)),
-            Response::Failover { quarantine, cause, elapsed, max_ttl_wait } => {
+            Response::HealthWithoutFailover(left) => Some(Self::without_cause(left)),
+            Response::HealthAfterFailover { quarantine, cause, elapsed, max_ttl_wait } => {
                 let elapsed = Duration::from_micros(elapsed);
                 // Schema version 4 waits for the whole of any TTL.
                 let max_ttl_wait = max_ttl_wait.map_or(Ttl::MAX.get(), Duration::from_micros);
                 Some(Self {
                     for_all: Duration::from_micros(quarantine),
-                    for_longest_ttl: max_ttl_wait.saturating_sub(elapsed),
+                    for_longest_ttl: Some(max_ttl_wait.saturating_sub(elapsed)),
                     failover: Some(Failover { cause, elapsed }),
                 })
             }
@@ -62,20 +64,17 @@ impl Pause {
 
     /// The time until both stages are over.
     pub(crate) fn left(&self) -> Duration {
-        self.for_all.max(self.for_longest_ttl)
+        self.for_all.max(self.for_longest_ttl.unwrap_or_default())
     }
 
-    /// The longest TTL that is granted in the second stage. Zero at any other time, as
-    /// [`Health::granted_ttl`](crate::Health::granted_ttl) documents.
-    pub(crate) fn granted_ttl(&self) -> Duration {
-        let is_second_stage = self.for_all.is_zero() && !self.for_longest_ttl.is_zero();
-        match self.failover {
-            Some(failover) if is_second_stage => failover.elapsed,
-            _ => Duration::ZERO,
-        }
+    /// The longest TTL that is granted in the second stage. `None` at any other time.
+    pub(crate) fn granted_ttl(&self) -> Option<Duration> {
+        let is_second_stage = self.for_all.is_zero() && !self.left().is_zero();
+        let failover = self.failover?;
+        is_second_stage.then_some(failover.elapsed)
     }
 
-    /// Why requests are refused. Call this only if one is.
+    /// Explains the refusal of a request.
     pub(crate) fn reason(&self) -> String {
         const OWN_TTL: &str = "a request waits until its own TTL has passed since the loss";
 
@@ -90,8 +89,8 @@ impl Pause {
         if !self.for_all.is_zero() {
             effects.push(format!("new locks wait {} more", seconds_rounded_up(self.for_all)));
         }
-        if self.for_longest_ttl > self.for_all {
-            let left = seconds_rounded_up(self.for_longest_ttl);
+        if self.left() > self.for_all {
+            let left = seconds_rounded_up(self.left());
             effects.push(format!("{OWN_TTL}, but at most {left} more"));
         } else if effects.is_empty() {
             // A request was refused for its TTL, but schema version 4 does not say for how long.
@@ -103,8 +102,10 @@ impl Pause {
     /// What a user or an operator can do about the pause.
     pub(crate) fn remedy(&self, schema: &LockSchema) -> String {
         let shorter_ttl = match self.granted_ttl() {
-            ttl if ttl.as_secs() == 0 => String::new(),
-            ttl => format!(", or use a TTL of at most {} and renew it", whole_seconds(ttl)),
+            Some(ttl) if ttl.as_secs() > 0 => {
+                format!(", or use a TTL of at most {} and renew it", whole_seconds(ttl))
+            }
+            _ => String::new(),
         };
         format!(
             "wait{shorter_ttl}. Only if no lease was lost, or your longest TTL has passed since \
@@ -117,19 +118,4 @@ impl Pause {
     pub(crate) fn explain(&self, schema: &LockSchema) -> String {
         format!("the server is in quarantine: {} -> {}", self.reason(), self.remedy(schema))
     }
-}
-
-/// Formats a duration as a setting is written, such as `30s` or `4m30s`.
-pub(crate) fn format_duration(duration: Duration) -> String {
-    leasehold_duration::format(duration).replace(' ', "")
-}
-
-/// Like [`format_duration`], rounded down to seconds.
-pub(crate) fn whole_seconds(duration: Duration) -> String {
-    format_duration(Duration::from_secs(duration.as_secs()))
-}
-
-fn seconds_rounded_up(duration: Duration) -> String {
-    let has_fraction = duration.subsec_nanos() > 0;
-    format_duration(Duration::from_secs(duration.as_secs() + u64::from(has_fraction)))
 }

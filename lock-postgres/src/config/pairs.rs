@@ -27,6 +27,7 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
                  empty or has spaces",
             ));
         };
+        // This may be the rest of a password with a space, so errors must not show it.
         if follows_unquoted_password {
             address.option_after_password = Some(name);
         }
@@ -34,8 +35,9 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
         // A repeated host or port is ambiguous: libpq uses the last, and tokio-postgres all.
         let differs = address.get(name).is_some_and(|earlier| earlier != value);
         if differs && matches!(name, "host" | "hostaddr" | "port") {
-            let bound = format!("pairs with one `{name}`: write `{name}=FIRST,SECOND` for a list");
-            return Err(address.invalid(&bound));
+            let expected =
+                format!("pairs with one `{name}`: write `{name}=FIRST,SECOND` for a list");
+            return Err(address.invalid(&expected));
         }
         // libpq accepts a URL here. This client would take it for the name of a database, and show
         // it in errors with its password.

@@ -24,27 +24,33 @@ pub(super) struct OwnPems {
 
 impl Address<'_> {
     /// Removes the options `ssl`, `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
+    ///
+    /// Without an `sslmode`, the mode is `verify-full` if `ssl` is on or there is a root
+    /// certificate, and otherwise `prefer`.
     pub(super) fn take_tls_settings(&mut self, own: OwnPems) -> Result<TlsSettings> {
         let has_own_root = own.root.is_some();
         let has_own_certificate = own.client_certificate.is_some();
         let uses_system_roots = self.get("sslrootcert") == Some(SYSTEM_ROOTS);
         let certificates = self.take_certificates(own)?;
         let has_root = certificates.root.is_some();
+        let has_own_pem = has_own_root || has_own_certificate;
 
-        // The mode for `allow` and `prefer`. It requires TLS if the certificates ask for that.
-        let lenient_mode = if uses_system_roots {
+        // `prefer` may fall back to clear text, unless the certificates call for a stricter mode.
+        let mode_for_prefer = if uses_system_roots {
             Mode::VerifyFull
-        } else if has_own_root || has_own_certificate {
-            if has_root { Mode::VerifyCa } else { Mode::NoVerify }
+        } else if has_own_pem && has_root {
+            Mode::VerifyCa
+        } else if has_own_pem {
+            Mode::NoVerify
         } else {
             Mode::Prefer
         };
-        let asks_for_tls = self.take_ssl_flag()? || has_root;
+        let verifies_by_default = self.take_ssl_flag()? || has_root;
 
         let mode = match self.take("sslmode") {
-            Some(name) => parse_mode(&name, lenient_mode)?,
-            None if asks_for_tls => Mode::VerifyFull,
-            None => lenient_mode,
+            Some(name) => parse_mode(&name, mode_for_prefer)?,
+            None if verifies_by_default => Mode::VerifyFull,
+            None => mode_for_prefer,
         };
         match mode {
             Mode::Disable | Mode::NoVerify if has_own_root => Err(self.unused("root_certificate")),
@@ -89,15 +95,15 @@ impl Address<'_> {
 
     /// The error for a certificate on the configuration that the `sslmode` would ignore.
     fn unused(&self, setting: &'static str) -> Error {
-        let bound = format!("unset, or the `sslmode` in `{}` must use it", self.field);
-        Error::invalid(setting, "…", bound)
+        let expected = format!("unset, or the `sslmode` in `{}` must use it", self.field);
+        Error::invalid(setting, "…", expected)
     }
 }
 
-fn parse_mode(name: &str, lenient_mode: Mode) -> Result<Mode> {
+fn parse_mode(name: &str, mode_for_prefer: Mode) -> Result<Mode> {
     match name.to_ascii_lowercase().as_str() {
         "disable" => Ok(Mode::Disable),
-        "allow" | "prefer" => Ok(lenient_mode),
+        "allow" | "prefer" => Ok(mode_for_prefer),
         "no-verify" => Ok(Mode::NoVerify),
         "verify-ca" => Ok(Mode::VerifyCa),
         "require" | "verify-full" => Ok(Mode::VerifyFull),

@@ -16,7 +16,7 @@ const RENEWALS_PER_BATCH: usize = 1_024;
 const MAX_BATCHES_PER_CALL: usize = 16;
 
 #[derive(Default)]
-pub(super) struct Latency {
+pub(crate) struct Latency {
     /// The duration of the last round trip.
     last: Duration,
     /// The duration of the last round trip that waited for a commit. It is kept apart, because on a
@@ -40,7 +40,7 @@ impl Latency {
     }
 
     /// How many batches the next call should carry at most.
-    pub(super) fn max_batches(&self, queued_renewals: usize) -> usize {
+    pub(crate) fn max_batches(&self, queued_renewals: usize) -> usize {
         let for_latency = self.expected().as_millis() / LATENCY_PER_BATCH.as_millis();
         let for_latency = usize::try_from(for_latency).unwrap_or(MAX_BATCHES_PER_CALL);
         let for_renewals = queued_renewals / RENEWALS_PER_BATCH;

@@ -7,11 +7,7 @@
 
 use std::time::Duration;
 
-use leasehold::{
-    Effect, Error, ErrorKind, Result,
-    observe::{self, backend::Link as Purpose},
-    timeout_at,
-};
+use leasehold::{Effect, Error, ErrorKind, Result, observe, timeout_at};
 use tokio::sync::{Notify, watch};
 
 use super::{Dialer, Link, backoff::ReconnectBackoff, latest_primary, link::PingResponse};
@@ -42,7 +38,7 @@ pub(crate) async fn listen(
 
 /// Connects and delivers messages, again after each failure. This never ends.
 async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
-    let mut backoff = ReconnectBackoff::new(dialer, Purpose::Subscription);
+    let mut backoff = ReconnectBackoff::for_listener(dialer);
     loop {
         backoff.wait().await;
         let attempt = subscribe(dialer, &inbox.listening_name).await;
@@ -56,10 +52,11 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
         };
 
         inbox.listen_result.send_replace(Some(Ok(())));
-        backoff.record_success();
-        inbox.revocations.notify_may_have_missed();
+        backoff.end_outage();
+        inbox.lockers.notify_may_have_missed();
 
         let mut next = first_message(&mut link, dialer, test_wanted).await;
+        // If the link has failed instead, the loop is skipped and this is withdrawn at once.
         inbox.record_receiving();
         while let Some(message) = next {
             inbox.deliver_notification(&message);
@@ -70,7 +67,7 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
         let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed or silent");
         backoff.record_failure(&ended);
         inbox.listen_result.send_replace(Some(Err(ended)));
-        inbox.revocations.notify_may_have_missed();
+        inbox.lockers.notify_may_have_missed();
     }
 }
 
@@ -90,7 +87,8 @@ async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -
             return message;
         }
 
-        // The test may still arrive during the ping. It is never empty.
+        // The test may still arrive during the ping. Leasehold sends no empty messages, so such a
+        // one does not count.
         if let PingResponse::Notification(message) = ping(link, dialer).await?
             && !message.is_empty()
         {

@@ -21,12 +21,14 @@ pub(crate) struct Session {
 /// What a link knows about the session of the link that it has replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Predecessor {
-    /// No stale link was replaced, or the attempt to end its session has failed.
-    Unknown,
+    /// No stale link was replaced.
+    None,
     /// This session may still run a call, and is yet to be ended.
     Stale(Session),
     /// The session is gone or terminated, so later queries see all that it will ever commit.
     Ended,
+    /// The attempt to end the session has failed.
+    MayHaveSurvived,
 }
 
 impl Predecessor {
@@ -34,27 +36,37 @@ impl Predecessor {
     /// which hides its `backend_start`, or if this user lacks a privilege.
     pub(super) async fn end(&mut self, client: &Client) {
         let Self::Stale(Session { process_id, server_started, seen_at }) = *self else { return };
-        *self = Self::Unknown;
+        *self = Self::MayHaveSurvived;
 
-        // This returns a row only if the session may have survived. The cases are, in order:
-        // - another process;
-        // - another server, or a restarted one, on which the process id means another session;
-        // - a hidden start time, so that the session can't be identified;
-        // - a later session with the same process id;
-        // - the stale session, which is terminated. The function never returns NULL.
-        let sql = format!(
-            "SELECT FROM pg_catalog.pg_stat_activity WHERE CASE
-                WHEN pid <> {process_id} THEN false
+        let find_survivor = format!(
+            concat!(
+                "SELECT FROM pg_catalog.pg_stat_activity WHERE CASE",
+                // Another process.
+                "
+                WHEN pid <> {process_id} THEN false",
+                // Another server, or a restarted one, where the process id means another session.
+                "
                 WHEN (date_part('epoch', pg_postmaster_start_time()) * 1000000)::bigint
-                    <> {server_started} THEN false
-                WHEN backend_start IS NULL THEN true
-                WHEN (date_part('epoch', backend_start) * 1000000)::bigint > {seen_at} THEN false
-                ELSE pg_terminate_backend(pid) IS NULL END"
+                    <> {server_started} THEN false",
+                // The start time is hidden, so this may be the stale session: a survivor.
+                "
+                WHEN backend_start IS NULL THEN true",
+                // A later session with the same process id.
+                "
+                WHEN (date_part('epoch', backend_start) * 1000000)::bigint > {seen_at} THEN false",
+                // The stale session. It is terminated, and `IS NULL` turns any result into false.
+                "
+                ELSE pg_terminate_backend(pid) IS NULL END",
+            ),
+            process_id = process_id,
+            server_started = server_started,
+            seen_at = seen_at,
         );
-        let Ok(messages) = client.simple_query(&sql).await else { return };
+        let Ok(messages) = client.simple_query(&find_survivor).await else { return };
 
-        let has_row = messages.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_)));
-        if !has_row {
+        let has_survivor =
+            messages.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_)));
+        if !has_survivor {
             *self = Self::Ended;
         }
     }

@@ -43,7 +43,7 @@ impl Readiness {
     }
 
     /// Whether there has been a connection since the process was last idle.
-    pub(crate) fn was_connected(&self) -> bool {
+    pub(crate) fn has_connected_since_idle(&self) -> bool {
         *self.state.borrow() == State::Connected
     }
 
@@ -94,7 +94,7 @@ impl Readiness {
             *end = now.min(*end);
         }
         // `Connected` lasts until the process is idle, even if a later attempt fails.
-        if !self.was_connected() {
+        if !self.has_connected_since_idle() {
             self.state.send_replace(outcome);
         }
     }

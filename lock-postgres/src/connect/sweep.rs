@@ -45,13 +45,13 @@ pub(super) fn statements(settings: &ValidatedConfig, timeout: Duration) -> Strin
 pub(crate) enum Outcome {
     Finished,
     /// The server deletes a limited number of rows per sweep, and has reached that limit.
-    ClaimsLeft,
+    ExpiredRowsLeft,
 }
 
 impl Outcome {
     pub(crate) fn of(reply: &Reply) -> Self {
-        match reply.answers[..] {
-            [Response::Done(has_deleted_all)] if !has_deleted_all => Self::ClaimsLeft,
+        match reply.responses[..] {
+            [Response::Done(has_deleted_all)] if !has_deleted_all => Self::ExpiredRowsLeft,
             _ => Self::Finished,
         }
     }

@@ -13,8 +13,8 @@ use leasehold::{LeaseId, Timestamp};
 use super::submission::Submission;
 use crate::protocol::Response;
 
-/// How long a process stays active after its last lease or call. The server retains its rows for
-/// up to 13 s, so one of the process's own periodic cleanups can still delete them.
+/// How long a process stays active after its last lease or call. This is longer than the
+/// 13 s for which the server retains its rows, so that its own sweeps can still delete them.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
@@ -50,9 +50,8 @@ impl Activity {
         self.last_active = now;
         let Some(id) = submission.id else { return };
 
-        // `Done` says whether the operation has found its lease live.
-        let is_lost = matches!(response, Some(Response::Done(false)));
-        let has_succeeded = matches!(response, Some(Response::Granted(_) | Response::Done(true)));
+        let is_lost = response.is_some_and(Response::has_found_no_lease);
+        let has_succeeded = response.is_some_and(Response::is_success);
         if is_lost || submission.kind.is_release_or_leave() {
             self.tracked.remove(&id);
         } else if has_succeeded && let Some(ttl) = submission.ttl {
@@ -63,7 +62,7 @@ impl Activity {
         }
     }
 
-    /// Whether any lease is tracked. It may have expired since the last `forget_expired`.
+    /// Whether any lease is tracked. It may have expired since the last `advance_to`.
     pub(super) fn tracks_leases(&self) -> bool {
         !self.tracked.is_empty()
     }
@@ -78,16 +77,15 @@ impl Activity {
         live.map(|(id, lease)| (lease.granted_at, *id))
     }
 
-    /// Forgets the leases that have expired. If any lease was tracked, the process is active `now`.
-    pub(super) fn forget_expired(&mut self, now: Timestamp) {
+    /// Counts any tracked lease as activity until `now`, and then forgets those that have expired.
+    pub(super) fn advance_to(&mut self, now: Timestamp) {
         if self.tracks_leases() {
             self.tracked.retain(|_, lease| lease.expires_at > now);
             self.last_active = now;
         }
     }
 
-    /// Call [`forget_expired`](Self::forget_expired) first, or leases won't count as activity.
     pub(super) fn is_idle(&self, now: Timestamp) -> bool {
-        now.since(self.last_active) >= IDLE_TIMEOUT
+        !self.tracks_leases() && now.since(self.last_active) >= IDLE_TIMEOUT
     }
 }

@@ -34,7 +34,12 @@ struct CompletedBatch {
 
 impl Linger {
     /// Records that a batch has got its response `now`.
-    pub(super) fn record_response(&mut self, callers: usize, round_trip: Duration, now: Timestamp) {
+    pub(super) fn record_round_trip(
+        &mut self,
+        callers: usize,
+        round_trip: Duration,
+        now: Timestamp,
+    ) {
         let completed = CompletedBatch {
             responded_at: now,
             prompt_until: now + round_trip / ROUND_TRIP_DIVISOR,
@@ -79,10 +84,10 @@ mod tests {
     fn linger_after(delays: [Duration; 2]) -> Linger {
         let mut linger = Linger::default();
         let first_response = Timestamp::ORIGIN + ROUND_TRIP;
-        linger.record_response(2, ROUND_TRIP, first_response);
+        linger.record_round_trip(2, ROUND_TRIP, first_response);
         assert_eq!(linger.waits_until(), None);
 
-        linger.record_response(2, ROUND_TRIP, first_response + ROUND_TRIP);
+        linger.record_round_trip(2, ROUND_TRIP, first_response + ROUND_TRIP);
         for delay in delays {
             linger.record_arrival(first_response + delay);
         }

@@ -41,7 +41,7 @@ impl ListenPolicy {
     }
 
     /// Records a lease that was granted while the connection did not listen.
-    pub(super) fn record_unwatched(&mut self, id: LeaseId, now: Timestamp) {
+    pub(super) fn record_grant_while_not_listening(&mut self, id: LeaseId, now: Timestamp) {
         self.unwatched.insert((now, id));
     }
 

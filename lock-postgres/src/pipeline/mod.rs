@@ -2,7 +2,8 @@
 //!
 //! [`Pipeline::call`] encodes an operation as a [`Submission`], sends it to the [`worker`], and
 //! awaits the response. The [`Pipeline`] also starts the worker, and gives the backend access to
-//! the settings and the inbox that both share.
+//! the settings and the inbox that both share. If the connection turns out to have been dropped
+//! while the process was idle, `call` [repeats](Pipeline::resubmit) the operation once.
 //!
 //! The worker sends batches, with one round trip in flight at a time. It relies on these parts:
 //!
@@ -142,9 +143,9 @@ impl Pipeline {
 
     /// A future that waits a limited time for the first connection, or for the first after an idle
     /// period. `None` if that connection was already made.
-    pub(crate) fn first_connection(&self) -> Option<Connecting<'_>> {
+    pub(crate) fn pending_connection(&self) -> Option<Connecting<'_>> {
         let readiness = &self.shared.readiness;
-        if readiness.was_connected() {
+        if readiness.has_connected_since_idle() {
             return None;
         }
         Some(Box::pin(readiness.wait(self.runtime(), || self.start_connecting())))
@@ -223,13 +224,11 @@ impl Pipeline {
         }
 
         let first_may_take_effect = first_error.effect() == Effect::Unknown;
-        let first_try_may_be_granted = first_may_take_effect && op.is_try();
+        let first_may_grant_lease = first_may_take_effect && op.is_try();
         match self.submit(priority, op).await {
-            // Until the stale session has ended, it may still grant the first try. Only an error
+            // Until the stale session has ended, it may still grant the first copy. Only an error
             // makes the caller release that lease.
-            Ok(Response::Held(held))
-                if first_try_may_be_granted && !held.has_stale_session_ended =>
-            {
+            Ok(Response::Held(held)) if first_may_grant_lease && !held.has_stale_session_ended => {
                 Err(first_error)
             }
             Ok(Response::StaleConnection(_)) => Err(first_error.with_effect(Effect::Unknown)),

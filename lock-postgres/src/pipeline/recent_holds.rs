@@ -63,20 +63,28 @@ struct LeaseTerms {
     encoded_holder: String,
 }
 
-/// The fields that are parsed from a submission's JSON.
+/// The fields that are parsed from a request's JSON.
 #[derive(Deserialize)]
-struct SentOp {
+struct SentRequest {
     keys: Vec<String>,
-    /// Only a request for a lease and a restore have these.
     #[serde(flatten)]
     terms: Option<LeaseTerms>,
 }
 
-/// The field that is parsed from a downgrade's JSON.
+/// The fields that are parsed from the JSON of a later operation on the lease.
 #[derive(Deserialize)]
-struct SentDowngrade {
-    /// The permits to keep. `None` if a writer becomes a reader.
+struct SentChange {
+    keys: Vec<String>,
+    /// The permits that a downgrade keeps. `None` if a writer becomes a reader, which has one.
     permits: Option<u32>,
+}
+
+/// What an operation does to a remembered hold.
+#[derive(Clone, Copy, PartialEq)]
+enum Change {
+    Release,
+    Restore,
+    Downgrade { permits: u32 },
 }
 
 /// The JSON of the operation `Restore`.
@@ -88,7 +96,7 @@ struct RestoreOp<'a> {
     #[serde(rename = "hold")]
     remaining: u64,
     #[serde(flatten)]
-    hold: &'a Hold,
+    stored: &'a Hold,
 }
 
 impl RecentHolds {
@@ -107,14 +115,17 @@ impl RecentHolds {
         } else if let Some(min_hold) = submission.min_hold
             && let Response::Granted(granted) = response
         {
-            let ends_at = (now + min_hold).before(granted.age());
+            // The hold began with the lease, so the lease's age is subtracted.
+            let end_if_new = now + min_hold;
+            let ends_at = end_if_new.before(granted.age());
             self.insert(id, submission, reply, ends_at);
         }
     }
 
     /// Remembers the holds of a request that was just granted.
     fn insert(&mut self, id: LeaseId, request: &Submission, reply: &Reply, ends_at: Timestamp) {
-        let Ok(SentOp { keys, terms: Some(terms) }) = serde_json::from_str(&request.json) else {
+        let Ok(SentRequest { keys, terms: Some(terms) }) = serde_json::from_str(&request.json)
+        else {
             return;
         };
 
@@ -133,24 +144,28 @@ impl RecentHolds {
     fn update(&mut self, id: LeaseId, submission: &Submission, response: &Response, reply: &Reply) {
         match submission.kind {
             // No caller has received the grant, so its holds end with it.
-            OpKind::Leave => drop(self.holds.remove(&id)),
-            OpKind::Release | OpKind::Restore | OpKind::Downgrade => {
-                let Response::Done(has_succeeded) = *response else { return };
-                let Ok(SentOp { keys, .. }) = serde_json::from_str(&submission.json) else {
-                    return;
-                };
+            OpKind::Leave => return drop(self.holds.remove(&id)),
+            OpKind::Release | OpKind::Restore | OpKind::Downgrade => {}
+            _ => return,
+        }
+        let Response::Done(has_succeeded) = *response else { return };
+        let Ok(SentChange { keys, permits }) = serde_json::from_str(&submission.json) else {
+            return;
+        };
+        let change = match submission.kind {
+            OpKind::Release => Change::Release,
+            OpKind::Restore => Change::Restore,
+            _ => Change::Downgrade { permits: permits.unwrap_or(1) },
+        };
 
-                let holds = self.holds.get_mut(&id).into_iter().flatten();
-                for hold in holds.filter(|hold| keys == hold.keys) {
-                    if submission.kind == OpKind::Restore {
-                        hold.restored_in = Some(QuarantineId::of(reply));
-                    }
-                    if has_succeeded {
-                        hold.record_change(submission, reply);
-                    }
-                }
+        let holds = self.holds.get_mut(&id).into_iter().flatten();
+        for hold in holds.filter(|hold| keys == hold.keys) {
+            if change == Change::Restore {
+                hold.restored_in = Some(QuarantineId::of(reply));
             }
-            _ => {}
+            if has_succeeded {
+                hold.apply(change, reply);
+            }
         }
     }
 
@@ -158,8 +173,8 @@ impl RecentHolds {
         self.holds.retain(|_, holds| holds.iter().any(|hold| hold.ends_at > now));
     }
 
-    /// Records a failed round trip. Restores may have failed with it, so they become due again.
-    pub(super) const fn record_failure(&mut self) {
+    /// Call this after a failed round trip, since restores may have failed with it.
+    pub(super) const fn make_restores_due_again(&mut self) {
         self.submitted_for = None;
     }
 
@@ -183,20 +198,19 @@ impl RecentHolds {
 }
 
 impl Hold {
-    /// Records that the server has released, restored or downgraded the hold's lease.
-    fn record_change(&mut self, submission: &Submission, reply: &Reply) {
+    /// Records a change that the server has made.
+    fn apply(&mut self, change: Change, reply: &Reply) {
         self.stored_at = reply.now;
-
-        if submission.kind == OpKind::Release {
-            self.is_released = true;
-        } else if submission.kind == OpKind::Downgrade
-            && let Ok(SentDowngrade { permits }) = serde_json::from_str(&submission.json)
-        {
-            // A writer becomes a reader, which has no limit and one permit.
-            if self.terms.limit == Some(EXCLUSIVE_LIMIT) {
-                self.terms.limit = None;
+        match change {
+            Change::Release => self.is_released = true,
+            Change::Restore => {}
+            Change::Downgrade { permits } => {
+                // A writer becomes a reader, which has no limit.
+                if self.terms.limit == Some(EXCLUSIVE_LIMIT) {
+                    self.terms.limit = None;
+                }
+                self.terms.permits = permits;
             }
-            self.terms.permits = permits.unwrap_or(1);
         }
     }
 
@@ -207,7 +221,8 @@ impl Hold {
 
         // An `Op` lacks the fields of a restore, so its JSON is replaced.
         let remaining = micros(self.ends_at.since(now));
-        let restore = RestoreOp { op: OpKind::Restore, id: id.expose_hex(), remaining, hold: self };
+        let restore =
+            RestoreOp { op: OpKind::Restore, id: id.expose_hex(), remaining, stored: self };
         submission.json = serde_json::to_string(&restore).ok()?;
         Some(submission)
     }

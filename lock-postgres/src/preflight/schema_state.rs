@@ -34,8 +34,13 @@ impl SchemaState {
 }
 
 impl Facts {
+    /// Whether any of the backend exists, which then has an owner.
+    const fn is_installed(&self) -> bool {
+        self.owner.is_some()
+    }
+
     pub(super) fn schema_state(&self) -> SchemaState {
-        if self.owner.is_none() {
+        if !self.is_installed() {
             return SchemaState::Missing;
         }
         let version = self.status.as_ref().map(|status| status.version);
@@ -77,9 +82,10 @@ impl Facts {
     pub(super) fn should_run_script(&self) -> bool {
         let can_repair_fence = self.may_replace_fence && !self.has_current_fence();
         let has_work = self.schema_state() != SchemaState::Current || can_repair_fence;
-        // An existing installation needs its owner's role, and a new one the right to create.
-        let is_permitted = self.may_act_as_owner.unwrap_or(self.may_create);
+        let is_permitted =
+            if self.is_installed() { self.may_act_as_owner == Some(true) } else { self.may_create };
 
+        // A subscriber of logical replication stops at the first change to a table that it lacks.
         has_work && is_permitted && !self.script_stops_subscriber
     }
 

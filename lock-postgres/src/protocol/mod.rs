@@ -85,7 +85,8 @@ pub(crate) struct Reply {
     /// The server's setting for the whole length of a quarantine.
     pub(crate) failover_wait: u64,
     /// The response to each operation, in the order of the batch.
-    pub(crate) answers: Vec<Response>,
+    #[serde(rename = "answers")]
+    pub(crate) responses: Vec<Response>,
     /// Messages for the [inbox](crate::inbox) of a client, and [notices](Self::notice).
     pub(crate) messages: Option<Vec<String>>,
 }

@@ -24,7 +24,13 @@ pub(crate) enum OpKind {
     Release,
     /// Like `Release`, but also ends a minimum hold, since no caller has received the grant.
     Leave,
+    /// Ends all leases of a key.
     Revoke,
+    /// Ends the lease with a given token. It is sent as an `inspect` with an extra field, which is
+    /// harmless on schema version 4. There, `revoke` would end all leases, and an unknown name
+    /// would fail its batch.
+    RevokeLease,
+    /// Reads the leases and waiters of a key.
     Inspect,
     Summary,
     List,
@@ -43,7 +49,7 @@ impl OpKind {
             Self::Release => "release",
             Self::Leave => "leave",
             Self::Revoke => "revoke",
-            Self::Inspect => "inspect",
+            Self::Inspect | Self::RevokeLease => "inspect",
             Self::Summary => "summary",
             Self::List => "list",
             Self::Health => "health",
@@ -91,12 +97,12 @@ pub(crate) struct Op<'a> {
     pub(crate) terms: Option<RequestTerms>,
     #[serde(flatten)]
     pub(crate) page: Option<PageRequest<'a>>,
-    /// See [`revoke_lease`](Self::revoke_lease).
+    /// The token for [`OpKind::RevokeLease`].
     #[serde(rename = "revokes", skip_serializing_if = "Option::is_none")]
     pub(crate) token_to_revoke: Option<u64>,
     /// Whether a health check asks for the last failover, which schema version 4 otherwise omits.
-    #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) with_cause: bool,
+    #[serde(rename = "with_cause", skip_serializing_if = "Not::not")]
+    pub(crate) wants_last_failover: bool,
 
     // The remaining fields are not sent. They tell the pipeline how to treat the operation.
     /// Whether the caller keeps waiting for the response after `response_timeout`.
@@ -160,7 +166,7 @@ impl<'a> Op<'a> {
             terms: None,
             page: None,
             token_to_revoke: None,
-            with_cause: false,
+            wants_last_failover: false,
             ignores_timeout: false,
             is_follow_up: false,
         }
@@ -175,19 +181,15 @@ impl<'a> Op<'a> {
     }
 
     pub(crate) fn health() -> Self {
-        Self { with_cause: true, ..Self::new(OpKind::Health) }
+        Self { wants_last_failover: true, ..Self::new(OpKind::Health) }
     }
 
     pub(crate) fn extend(key: &'a LockKey, id: LeaseId, ttl: Ttl) -> Self {
         Self { ttl: Some(ttl.as_micros()), ..Self::for_lease(OpKind::Extend, key, id) }
     }
 
-    /// Revokes only the lease with this token.
-    ///
-    /// This is sent as an `Inspect` with an extra field, so that it is harmless on schema version
-    /// 4. There, `Revoke` would end all leases of the key, and a new kind would fail its batch.
     pub(crate) fn revoke_lease(key: &'a LockKey, token: FencingToken) -> Self {
-        Self { token_to_revoke: Some(token.get()), ..Self::for_key(OpKind::Inspect, key) }
+        Self { token_to_revoke: Some(token.get()), ..Self::for_key(OpKind::RevokeLease, key) }
     }
 
     /// A request for a lease.
@@ -219,7 +221,7 @@ impl<'a> Op<'a> {
     /// Whether sending this twice is harmless. A second revocation could hit the next holder, and a
     /// second release would report that there was no lease.
     pub(crate) fn is_repeatable(&self) -> bool {
-        let is_revocation = self.kind == OpKind::Revoke || self.token_to_revoke.is_some();
+        let is_revocation = matches!(self.kind, OpKind::Revoke | OpKind::RevokeLease);
         !is_revocation && !self.kind.is_release_or_leave()
     }
 }

@@ -36,9 +36,11 @@ pub(crate) enum Response {
     /// How many leases a revocation has ended.
     Revoked(usize),
     /// A health check has found no failover on record, and this much of a quarantine left.
-    Quarantine(u64),
+    #[serde(rename = "quarantine")]
+    HealthWithoutFailover(u64),
     /// A health check has found a failover on record.
-    Failover {
+    #[serde(rename = "failover")]
+    HealthAfterFailover {
         /// How much of the quarantine is left.
         quarantine: u64,
         cause: FailoverCause,
@@ -62,6 +64,16 @@ pub(crate) enum Response {
 }
 
 impl Response {
+    /// For an operation on a lease: whether it has got or changed that lease.
+    pub(crate) const fn is_success(&self) -> bool {
+        matches!(self, Self::Granted(_) | Self::Done(true))
+    }
+
+    /// For an operation on a lease: whether that lease was gone.
+    pub(crate) const fn has_found_no_lease(&self) -> bool {
+        matches!(self, Self::Done(false))
+    }
+
     /// Wraps the response in [`InQuarantine`](Self::InQuarantine) if there is a quarantine, and if
     /// lost leases could make the response wrong.
     pub(crate) fn with_quarantine(self, quarantine: Duration) -> Self {
@@ -140,12 +152,11 @@ pub(crate) struct Held {
     /// Whether a waiter has kept its place in the queue, as opposed to getting a new one.
     #[serde(default)]
     pub(crate) kept: bool,
-    /// The details of the quarantine, if that has refused a request of the batch.
+    /// Set if the quarantine has refused a request of the batch.
     #[serde(skip)]
-    pub(crate) pause: Option<Box<Pause>>,
-    /// Whether the process was receiving notifications when the server responded.
+    pub(crate) quarantine_details: Option<Box<Pause>>,
     #[serde(skip)]
-    pub(crate) is_notified: bool,
+    pub(crate) was_receiving_notifications: bool,
     /// Whether the session of a [stale connection](Response::StaleConnection) was terminated, so
     /// that an earlier copy of this request can no longer be granted.
     #[serde(skip)]

@@ -4,6 +4,9 @@
 //! skips each variable that would change nothing, and refuses, ignores or applies each of the
 //! others. The password comes last. The user's view of these rules is the table at
 //! `PostgresConfig::libpq_variables`.
+//!
+//! Unless the user has called that method, the [`Scope`] is `ProtectionOnly`: a variable is then
+//! also skipped if it would not make the connection safer.
 
 use super::{Libpq, NamedFile, Scope, Support, Variable};
 use crate::{
@@ -36,8 +39,8 @@ enum TlsDemand {
     Optional,
     /// TLS with any certificate: `no-verify`.
     Unverified,
-    /// TLS, for which a root certificate is used if there is one.
-    Required,
+    /// TLS, verified against a root certificate if there is one.
+    RequiredWithRootIfAny,
 }
 
 impl TlsDemand {
@@ -51,8 +54,8 @@ impl TlsDemand {
             Some("allow" | "prefer") => Self::Optional,
             Some("no-verify") => Self::Unverified,
             // This includes an unknown mode, so that it is applied and then rejected.
-            Some(_) => Self::Required,
-            None if matches!(address.get("ssl"), Some("true" | "1")) => Self::Required,
+            Some(_) => Self::RequiredWithRootIfAny,
+            None if matches!(address.get("ssl"), Some("true" | "1")) => Self::RequiredWithRootIfAny,
             None => Self::Optional,
         }
     }
@@ -116,10 +119,10 @@ impl Filler<'_, '_> {
 
     /// Whether the address or the configuration already decides what the variable would.
     fn is_overridden(&self, variable: &Variable) -> bool {
-        match variable.option {
-            "host" if self.had_host => true,
-            "sslmode" if self.has_implied_mode => true,
-            option => self.address.has(option),
+        match variable.name {
+            "PGHOST" if self.had_host => true,
+            "PGSSLMODE" | "PGREQUIRESSL" if self.has_implied_mode => true,
+            _ => self.address.has(variable.option),
         }
     }
 
@@ -133,38 +136,50 @@ impl Filler<'_, '_> {
         }
     }
 
-    /// Whether the variable concerns something that this connection does not use. As in libpq, a
-    /// Unix socket has no TLS, and only a Unix socket has a peer to check.
+    /// Whether the variable concerns something that this connection does not use.
     fn is_irrelevant(&self, variable: &Variable) -> bool {
-        match variable.option {
-            "requirepeer" => !self.hosts().any(is_socket),
-            "sslcert" | "sslkey" if self.omits_certificate => true,
-            option if !option.starts_with("ssl") => false,
-            _ if self.hosts().all(is_socket) => true,
-            _ => match self.tls {
-                TlsDemand::DisabledByAddress => true,
-                // `PGSSLMODE=disable` itself must still be applied.
-                TlsDemand::DisabledByVariable => variable.support == Support::Refused,
-                _ => false,
-            },
+        match variable.name {
+            // Only a Unix socket has a peer to check.
+            "PGREQUIREPEER" => !self.has_socket_host(),
+            "PGSSLCERT" | "PGSSLKEY" if self.omits_certificate => true,
+            _ => variable.is_about_tls() && self.skips_tls_variable(variable),
         }
     }
 
-    /// Whether a variable that [`Libpq::read_protection_only`] has kept demands nothing after all.
+    fn skips_tls_variable(&self, variable: &Variable) -> bool {
+        // As in libpq, a Unix socket has no TLS.
+        if self.has_only_socket_hosts() || self.tls == TlsDemand::DisabledByAddress {
+            return true;
+        }
+        // If a variable turns TLS off, it still has to be applied. So only those variables are
+        // skipped that would be refused, for a protection that nobody wants.
+        self.tls == TlsDemand::DisabledByVariable && variable.support == Support::Refused
+    }
+
     fn adds_no_protection(&self, variable: &Variable) -> bool {
-        match variable.option {
-            "options" => true,
-            "sslmode" => !matches!(self.tls, TlsDemand::Unverified | TlsDemand::Required),
-            "sslrootcert" => self.tls != TlsDemand::Required && variable.value != "system",
+        let would_verify = self.tls == TlsDemand::RequiredWithRootIfAny;
+        let requires_tls = would_verify || self.tls == TlsDemand::Unverified;
+        match variable.name {
+            // This is read only to look for a `search_path`.
+            "PGOPTIONS" => true,
+            "PGSSLMODE" | "PGREQUIRESSL" => !requires_tls,
+            // A root file matters only to a mode that verifies. `system` itself asks for that mode.
+            "PGSSLROOTCERT" => !would_verify && variable.value != "system",
             _ => false,
         }
     }
 
-    /// The entries of `host`. If there are none, or `hostaddr` replaces them, this yields one empty
-    /// name, so that the connection counts as TCP.
-    fn hosts(&self) -> impl Iterator<Item = &str> {
-        let list = if self.address.has("hostaddr") { None } else { self.address.get("host") };
-        list.unwrap_or_default().split(',')
+    fn has_socket_host(&self) -> bool {
+        self.host_list().is_some_and(|hosts| hosts.split(',').any(is_socket))
+    }
+
+    fn has_only_socket_hosts(&self) -> bool {
+        self.host_list().is_some_and(|hosts| hosts.split(',').all(is_socket))
+    }
+
+    /// The option `host`, unless `hostaddr` replaces it with IP addresses.
+    fn host_list(&self) -> Option<&str> {
+        if self.address.has("hostaddr") { None } else { self.address.get("host") }
     }
 
     /// Refuses the variable, ignores it with a warning, or applies it.
@@ -188,11 +203,11 @@ impl Filler<'_, '_> {
 
     /// Without a `dbname`, the user's name is also that of the database.
     fn implies_dbname(&self, variable: &Variable) -> bool {
-        variable.option == "user" && !self.address.has("dbname")
+        variable.name == "PGUSER" && !self.address.has("dbname")
     }
 
     fn apply(&mut self, variable: &Variable) {
-        if variable.option == "sslmode" && self.tls == TlsDemand::Required {
+        if variable.option == "sslmode" && self.tls == TlsDemand::RequiredWithRootIfAny {
             self.fill_default_root();
         }
 
@@ -212,7 +227,7 @@ impl Filler<'_, '_> {
 
     /// A mode from the environment has libpq's meaning, which includes its default root.
     fn fill_default_root(&mut self) {
-        if let Some(NamedFile { name, path }) = &self.libpq.default_root
+        if let Some(NamedFile { name, path }) = &self.libpq.default_root_certificate
             && !self.address.has("sslrootcert")
             && path.exists()
         {

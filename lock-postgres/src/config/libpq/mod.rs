@@ -32,7 +32,7 @@ enum Support {
     WithoutHost,
     /// The variable asks for protection that this client lacks, so it is an error.
     Refused,
-    /// The variable never applies, and only causes a warning.
+    /// The variable is never sent to the server. It is read only for warnings and checks.
     Ignored,
 }
 
@@ -98,11 +98,15 @@ pub(super) struct Libpq {
     /// The value of `PGPASSWORD`.
     password: Option<String>,
     passfile: Option<NamedFile>,
-    default_root: Option<NamedFile>,
+    default_root_certificate: Option<NamedFile>,
     scope: Scope,
 }
 
 impl Variable {
+    fn is_about_tls(&self) -> bool {
+        self.option.starts_with("ssl")
+    }
+
     fn may_demand_protection(&self) -> bool {
         match self.option {
             "sslmode" | "sslrootcert" => true,
@@ -116,7 +120,7 @@ impl Libpq {
     /// Reads only the variables of this process that can demand protection. The program's other
     /// connections honour them, so ignoring them would send the same password with less protection.
     ///
-    /// `PGOPTIONS` is kept too, for [`pgoptions`](Self::pgoptions).
+    /// `PGOPTIONS` is kept too, so that the validation can check its `search_path`.
     pub(super) fn read_protection_only() -> Self {
         let mut libpq = Self::read(setting::environment(""));
         libpq
@@ -145,8 +149,8 @@ impl Libpq {
             Some(path) => Some(NamedFile { name: "PGPASSFILE", path: path.into() }),
             None => in_home(DEFAULT_PASSFILE),
         };
-        let default_root = in_home(DEFAULT_ROOT);
-        Self { variables, password, passfile, default_root, scope: Scope::All }
+        let default_root_certificate = in_home(DEFAULT_ROOT);
+        Self { variables, password, passfile, default_root_certificate, scope: Scope::All }
     }
 
     /// The value of `PGOPTIONS`, whose `search_path` can select the schema of a tenant.
@@ -154,9 +158,9 @@ impl Libpq {
         self.value_of("PGOPTIONS")
     }
 
-    /// The value of `PGSSLMODE`, or else `1` if the older `PGREQUIRESSL` is on.
+    /// The value of `PGSSLMODE`, or else `require` if the older `PGREQUIRESSL` is on.
     fn ssl_mode(&self) -> Option<&str> {
-        let legacy_mode = self.value_of("PGREQUIRESSL").filter(|value| *value == "1");
+        let legacy_mode = (self.value_of("PGREQUIRESSL") == Some("1")).then_some("require");
         self.value_of("PGSSLMODE").or(legacy_mode)
     }
 

@@ -18,12 +18,24 @@ use crate::{
     preflight,
 };
 
+/// How many attempts may be pending at once.
+#[derive(Clone, Copy)]
+pub(crate) enum Attempts {
+    Single,
+    /// Up to five. This is for a process whose leases expire unless it reaches a server soon.
+    Staggered,
+}
+
 /// Connects, and checks that the database is fit for locks.
 pub(super) async fn connect(
     settings: &ValidatedConfig,
     install: InstallPolicy,
-    max_attempts: u32,
+    attempts: Attempts,
 ) -> Result<Link> {
+    let max_attempts = match attempts {
+        Attempts::Single => 1,
+        Attempts::Staggered => 5,
+    };
     let has_logged_in = AtomicBool::new(false);
     let attempts =
         (0..max_attempts).map(|index| attempt(index, settings, install, &has_logged_in).boxed());

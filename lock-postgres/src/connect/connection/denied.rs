@@ -2,29 +2,36 @@
 //!
 //! When credentials rotate, the old user loses its privileges or is dropped, but its sessions stay
 //! open. A new login may then have the privileges again, so jobs and elections should retry instead
-//! of ending. `Connection::call` asks [`may_recover`] before it drops the denied connection.
+//! of ending. `Connection::call` has this decided before it drops the denied connection.
 
-use leasehold::{Timestamp, timeout_at};
+use leasehold::{Error, Timestamp, timeout_at};
 
 use crate::{
-    connect::{Link, ValidatedConfig},
+    connect::{Link, ValidatedConfig, rejection::Retry},
     preflight,
 };
 
-/// Whether a new login may have the privilege that the session of `link` was denied.
-pub(super) async fn may_recover(link: &mut Link, settings: &ValidatedConfig) -> bool {
+/// Marks the `denial` for a retry if a new login may have the privilege that `link` lacks. If the
+/// user is fixed and has lost its privileges, this also ends the retries of rejected logins.
+pub(super) async fn decide_on_retry(
+    denial: Error,
+    link: &mut Link,
+    settings: &ValidatedConfig,
+) -> Error {
     // If the denied session passes the preflight's check, it lacks a privilege that the check does
     // not cover. New connections would pass too, so nothing would ever end the retries.
     if passes_privilege_check(link, settings).await {
-        return false;
+        return Retry::Forbidden.mark(denial);
     }
     if !settings.dialer.login.has_fixed_user {
-        return true;
+        return Retry::Allowed.mark(denial);
     }
 
     // No other user can replace a fixed one, so a rejected login is final from now on.
     settings.dialer.login.retries.forbid();
-    may_log_in_again(link, settings).await
+    let retry =
+        if may_log_in_again(link, settings).await { Retry::Allowed } else { Retry::Forbidden };
+    retry.mark(denial)
 }
 
 async fn passes_privilege_check(link: &mut Link, settings: &ValidatedConfig) -> bool {

@@ -4,11 +4,11 @@
 //! Each gets the [`Link`] that the worker has taken from the [`Connection`], and in the end puts it
 //! back or drops it. While `call` and `sweep` wait, a [`Probe`] watches for a dead link.
 
-use std::{future::pending, pin::pin, time::Duration};
+use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::join};
-use leasehold::{__internal::with_refused_relogin, Error, Result, Runtime, Timestamp, timeout_at};
-use leasehold_net::{DIAL_INTERVAL, FailureDetector, SILENCE_TIMEOUT};
+use leasehold::{Error, Result, Runtime, Timestamp, timeout_at};
+use leasehold_net::{DIAL_INTERVAL, FailureDetector, SILENCE_TIMEOUT, Timeout};
 
 use super::{Connection, denied, idle::IdleState};
 use crate::{
@@ -24,7 +24,7 @@ enum Waited<T> {
     GaveUp,
 }
 
-impl Connection<'_> {
+impl<'a> Connection<'a> {
     /// Sends batches in one round trip, under this process's name on the server (`client`).
     /// Once the response is overdue, `when_overdue` runs beside the wait to time out callers.
     ///
@@ -42,10 +42,8 @@ impl Connection<'_> {
         let call = link.run(&settings.run_sql, client, batches);
         let waited = match self.await_response(&settings.run_sql, call, sent, when_overdue).await {
             Waited::Finished(Err(error)) if error.code() == Some(INSUFFICIENT_PRIVILEGE) => {
-                // A denial ends jobs and elections, unless it is marked as a refused login. It gets
-                // that mark if a new login may help.
-                let may_recover = denied::may_recover(&mut link, settings).boxed().await;
-                Waited::Finished(Err(with_refused_relogin(error, may_recover)))
+                let marked = denied::decide_on_retry(error, &mut link, settings).boxed().await;
+                Waited::Finished(Err(marked))
             }
             other => other,
         };
@@ -80,6 +78,22 @@ impl Connection<'_> {
         }
     }
 
+    /// Returns a function that says whether callers should wait beyond their timeout, because a
+    /// probe has seen the server running the call. An explicit `response_timeout` rules that out.
+    pub(crate) fn should_keep_waiting_fn(&self) -> impl Fn() -> bool + use<'a> {
+        let settings = &self.shared.settings;
+        let detector = Arc::clone(&self.detector);
+        let has_default_timeout = matches!(settings.response_timeout, Timeout::Default(_));
+        move || has_default_timeout && was_seen_running(&detector, &settings.dialer.runtime)
+    }
+
+    /// Records that the last call has waited for a commit.
+    pub(crate) const fn note_commit(&mut self) {
+        if let Some(link) = &mut self.link {
+            link.latency.mark_last_as_commit();
+        }
+    }
+
     /// Tells the failure detector which latency to expect, and returns the time of sending.
     fn begin_round_trip(&self, link: &Link) -> Timestamp {
         self.detector.note_latency(link.latency.expected());
@@ -99,9 +113,13 @@ impl Connection<'_> {
         let detector = &*self.detector;
         let probe = Probe { settings, detector, statement, sent };
 
-        // These two only run beside the wait, and never end it.
         let logging = log_if_server_hangs(&mut self.backoff, detector, runtime, sent);
-        let overdue_work = detector.overdue().then(|()| join(when_overdue, logging));
+        let overdue_work = async {
+            detector.overdue().await;
+            join(when_overdue, logging).await;
+            // This work only runs beside the wait, and must not end it.
+            pending().await
+        };
 
         // `wait` asks whether the caller has given the link up. Here the `select!` ends it instead.
         let is_given_up = || false;
@@ -111,7 +129,7 @@ impl Connection<'_> {
             result = detector.wait(runtime.clock(), response, is_given_up) => result,
             () = detector.until_dead(runtime.clock(), || probe.finds_connection_dead()) => None,
             () = until_stale(settings, detector, sent), if self.idle.is_kept() => None,
-            never = overdue_work.then(|_| pending()) => never,
+            never = overdue_work => never,
         };
         result.map_or(Waited::GaveUp, Waited::Finished)
     }
@@ -146,7 +164,7 @@ impl Connection<'_> {
         self.idle = IdleState::Active;
         self.put_back(link);
         self.report_listening();
-        self.backoff.record_success();
+        self.backoff.end_outage();
     }
 
     fn record_lost_link(&mut self, error: &Error, took: Duration) {
@@ -175,9 +193,14 @@ impl Connection<'_> {
 async fn until_stale(settings: &ValidatedConfig, detector: &FailureDetector, sent: Timestamp) {
     let runtime = &settings.dialer.runtime;
     runtime.sleep_until(sent + settings.response_timeout.get()).await;
-    if detector.is_stalled(runtime.now()) {
+    if was_seen_running(detector, runtime) {
         pending::<()>().await;
     }
+}
+
+/// Whether a probe has just seen the server running the call, which it reports as a stall.
+fn was_seen_running(detector: &FailureDetector, runtime: &Runtime) -> bool {
+    detector.is_stalled(runtime.now())
 }
 
 /// The link to a hung server is kept, but the outage still belongs in the log.

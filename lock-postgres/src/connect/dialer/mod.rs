@@ -16,9 +16,9 @@ use tokio_postgres::{
     config::{SslMode, TargetSessionAttrs},
 };
 
-use super::{Encryption, EnvHints, Host, Link, Login, Tls, login};
+use super::{Encryption, EnvHints, Host, Link, Login, Tls, rejection};
 
-/// An attempt that is pending for the connection timeout divided by this is joined by the next one.
+/// The next attempt starts after 1/20 of the connection timeout.
 const STAGGER_DIVISOR: u32 = 20;
 
 /// Everything that is needed to open a [`Link`] to the database of one URL.
@@ -40,6 +40,8 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     /// Connects, and passes the link to `prepare`. The connection timeout covers both.
+    ///
+    /// The default timeout applies to each step: it restarts whenever the attempt is woken.
     pub(crate) async fn dial<T, F>(&self, prepare: impl FnOnce(Link) -> F + Send) -> Result<T>
     where
         F: Future<Output = Result<T>> + Send,
@@ -48,6 +50,7 @@ impl Dialer {
 
         match self.timeout.connect(self.runtime.clock(), dialing).await {
             Some(Ok(prepared)) => {
+                // The settings work, so a later rejection may be due to rotating credentials.
                 self.login.retries.allow();
                 Ok(prepared)
             }
@@ -115,7 +118,8 @@ impl Dialer {
         config.host(&host.name).port(host.port);
 
         let opened = self.connect_to_any_address(host, &mut config).await;
-        let mut link = opened.map_err(|error| login::explain(error, &config, passfile_error))?;
+        let mut link =
+            opened.map_err(|error| rejection::explain(error, &config, passfile_error))?;
         link.host = Some(host.clone());
         Ok(link)
     }
@@ -160,8 +164,7 @@ impl Dialer {
             let next_start = self.runtime.now() + self.timeout.get() / STAGGER_DIVISOR;
             let next_result = running.select_next_some();
             let result = if unstarted.as_slice().is_empty() {
-                // All have started, so no timer is set. The default connection timeout starts anew
-                // whenever this future is woken, and a timer would prolong it.
+                // All have started. A needless timer would restart the timeout of `dial`.
                 next_result.await
             } else {
                 match timeout_at(self.runtime.clock(), next_start, next_result).await {

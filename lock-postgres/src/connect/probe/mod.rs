@@ -7,16 +7,15 @@
 //! The failure detector keeps the main connection while the probe reports one of two things:
 //!
 //! - A *stall*: the server is still working on the call.
-//! - A *silent server*, which does not react to the probe either. A new connection would not help.
+//! - A *silent server*, which does not react to the probe either. A new connection would not help
+//!   ([`silence`]).
 //!
 //! Once the call has ended, its response is *due*. If it does not come, the connection is dead.
 
 mod progress;
+mod silence;
 
-use std::{
-    future::{pending, ready},
-    time::Duration,
-};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use leasehold::{Result, Timestamp};
@@ -26,7 +25,6 @@ use leasehold_net::{
 
 use self::progress::{Progress, Search, server_time};
 use super::{Link, ValidatedConfig};
-use crate::error::is_unresponsive;
 
 /// How much later than the probe a call may start, although the pooler forwarded it first.
 const POOLER_REORDER_MARGIN: Duration = Duration::from_millis(50);
@@ -34,8 +32,12 @@ const POOLER_REORDER_MARGIN: Duration = Duration::from_millis(50);
 /// How often a probe queries the server again, or repeats its report of a stall.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A server counts as silent once a probe's connection attempt has been pending for this long.
-const CONNECT_GRACE_PERIOD: Duration = Duration::from_millis(100);
+/// How often a probe reconnects during a long call. That notices a failover as soon as a silent
+/// connection would be noticed.
+const RECONNECT_INTERVAL: Duration = SILENCE_TIMEOUT;
+
+/// How long the detector keeps the main connection after the report of a stall.
+const STALL_REPORT_TTL: Duration = DIAL_INTERVAL;
 
 /// What a probe has found out about the late response.
 #[derive(PartialEq)]
@@ -70,54 +72,66 @@ impl Probe<'_> {
     /// Polls the server, and reports a stall, for as long as the call may be running.
     async fn poll_until_call_ends(&self) -> Result<Verdict> {
         let runtime = &self.settings.dialer.runtime;
-        let waited = runtime.now().since(self.sent);
+        // The call may have spent part of its wait on the way, or in a pooler's queue.
+        let long_runtime = runtime.now().since(self.sent) / 2;
 
         let mut link = self.connect().await?;
-        let mut next_connect = runtime.now() + SILENCE_TIMEOUT;
+        let mut next_connect = runtime.now() + RECONNECT_INTERVAL;
 
         let search = Search {
             statement: self.statement,
             latest_start: server_time(&mut link).await? + POOLER_REORDER_MARGIN.as_secs_f64(),
-            stall_age: (waited / 2).as_secs_f64(),
+            long_runtime: long_runtime.as_secs_f64(),
         };
         let margin_end = runtime.now() + POOLER_REORDER_MARGIN;
 
-        loop {
-            let may_start_later = runtime.now() < margin_end;
+        let verdict = loop {
+            // Within the margin, a pooler may not have started the call yet.
+            let is_too_early = runtime.now() < margin_end;
             match search.run(&mut link).await? {
-                Progress::Stalled => {
-                    // In a stall, all processes probe at once. Each disconnects for a while, so
-                    // that the probes don't use up the server's connections.
-                    link.close();
-                    self.report_stall_until(next_connect).await;
-
-                    // After a failover, this reaches the new primary. That ends the wait for a
-                    // commit that would hang forever on the old one.
-                    link = self.connect().await?;
-                    next_connect = runtime.now() + SILENCE_TIMEOUT;
+                Progress::RunningLong => {
+                    link = self.reconnect_at(next_connect, link).await?;
+                    next_connect = runtime.now() + RECONNECT_INTERVAL;
                 }
-                // The pooler may not have started the call yet, so ask again after the margin.
-                _ if may_start_later => runtime.sleep_until(margin_end).await,
-                Progress::Running => {
+                Progress::RunningBriefly | Progress::Ended | Progress::Hidden if is_too_early => {
+                    runtime.sleep_until(margin_end).await;
+                }
+                Progress::RunningBriefly => {
                     self.report_stall();
                     runtime.sleep(POLL_INTERVAL).await;
                 }
-                Progress::Ended => {
-                    link.close();
-                    return Ok(Verdict::Due);
-                }
-                Progress::Hidden => {
-                    // Without evidence, the response is due after the longest allowed silence.
-                    link.close();
-                    let silence_end = self.sent + self.settings.response_timeout.silence();
-                    let is_due = runtime.now() >= silence_end;
-                    return Ok(if is_due { Verdict::Due } else { Verdict::Inconclusive });
-                }
+                Progress::Ended => break Verdict::Due,
+                Progress::Hidden => break self.verdict_without_evidence(),
             }
-        }
+        };
+        link.close();
+        Ok(verdict)
     }
 
-    /// Makes the detector keep the main connection for a [`DIAL_INTERVAL`].
+    /// Closes `link`, reports a stall until `time`, and connects again.
+    ///
+    /// In a stall, all processes probe at once, and open links could use up the server's
+    /// connections. And after a failover, only a new link reaches the new primary.
+    async fn reconnect_at(&self, time: Timestamp, link: Link) -> Result<Link> {
+        let runtime = &self.settings.dialer.runtime;
+        link.close();
+
+        self.report_stall();
+        while runtime.now() < time {
+            runtime.sleep_until(time.min(runtime.now() + POLL_INTERVAL)).await;
+            self.report_stall();
+        }
+        self.connect().await
+    }
+
+    /// If the server hides the call, its response is due after the longest allowed silence.
+    fn verdict_without_evidence(&self) -> Verdict {
+        let silence_end = self.sent + self.settings.response_timeout.silence();
+        let is_due = self.settings.dialer.runtime.now() >= silence_end;
+        if is_due { Verdict::Due } else { Verdict::Inconclusive }
+    }
+
+    /// Makes the detector keep the main connection for [`STALL_REPORT_TTL`].
     fn report_stall(&self) {
         let now = self.settings.dialer.runtime.now();
         let seen_at = match self.settings.response_timeout {
@@ -126,65 +140,10 @@ impl Probe<'_> {
             // backdated, so that it expires by that limit.
             timeout @ Timeout::Set(_) => {
                 let limit = self.sent + timeout.silence();
-                now.min(limit.before(DIAL_INTERVAL))
+                let latest_report = limit.before(STALL_REPORT_TTL);
+                now.min(latest_report)
             }
         };
         self.detector.note_stall(seen_at);
-    }
-
-    async fn report_stall_until(&self, end: Timestamp) {
-        let runtime = &self.settings.dialer.runtime;
-        self.report_stall();
-        while runtime.now() < end {
-            runtime.sleep_until(end.min(runtime.now() + POLL_INTERVAL)).await;
-            self.report_stall();
-        }
-    }
-
-    /// Opens the probe's connection. With the default timeout, this also reports whether the server
-    /// is silent. An explicit timeout is strict, so a silent server gets no extra time.
-    async fn connect(&self) -> Result<Link> {
-        let dialer = &self.settings.dialer;
-        let connecting = dialer.dial(|link| ready(Ok(link)));
-        if matches!(self.settings.response_timeout, Timeout::Set(_)) {
-            return connecting.await;
-        }
-
-        let attempt = tokio::select! {
-            biased;
-            attempt = connecting => attempt,
-            never = self.report_silent_server() => never,
-        };
-
-        let has_server_reacted = !attempt.as_ref().is_err_and(is_unresponsive);
-        if has_server_reacted && self.detector.is_server_silent() {
-            self.report_end_of_silence().await;
-        }
-        attempt
-    }
-
-    /// Reports after a grace period that the server is silent. This never returns.
-    ///
-    /// The detector learns that from a *knock*: a test of whether the server reacts at all. The
-    /// server counts as silent from the start of a knock until its end.
-    async fn report_silent_server(&self) -> Result<Link> {
-        let runtime = &self.settings.dialer.runtime;
-        runtime.sleep(CONNECT_GRACE_PERIOD).await;
-
-        // A reported stall says more than silence, so it is replaced only just before it expires.
-        while self.detector.is_stalled(runtime.now() + CONNECT_GRACE_PERIOD * 2) {
-            runtime.sleep(CONNECT_GRACE_PERIOD).await;
-        }
-
-        let unanswered_knock = pending();
-        self.detector.await_knock(runtime.clock(), unanswered_knock).await;
-        pending().await
-    }
-
-    /// Ends the silence with a knock that is answered at once.
-    async fn report_end_of_silence(&self) {
-        // A short reaction time would lower the latency that the detector expects of calls.
-        const NOT_MEASURED: Duration = Duration::MAX;
-        self.detector.await_knock(self.settings.dialer.runtime.clock(), ready(NOT_MEASURED)).await;
     }
 }

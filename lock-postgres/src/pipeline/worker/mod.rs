@@ -8,10 +8,12 @@
 //!    connection, at the `listen_url`, which uses the test to check that notifications arrive.
 //! 4. Start to listen on the main connection, if a lease now needs that.
 //! 5. Every few seconds, *sweep*: have the server delete its expired rows.
+//! 6. After each sweep, forget what has expired, and stop if the process is idle.
 //!
 //! An idle process sends nothing until its next submission. The same task also runs the listener,
 //! and the sweeps that take too long for the main connection.
 
+mod responses;
 mod round_trip;
 
 use std::{future::pending, ops::ControlFlow, sync::Arc, time::Duration};
@@ -24,7 +26,7 @@ use super::{
     intake::Intake, listen_policy::ListenPolicy, server_state::ServerState, submission::Submission,
 };
 use crate::{
-    connect::{Connection, Link, Listening, Shared, ValidatedConfig, listen, sweep},
+    connect::{Attempts, Connection, Link, Listening, Shared, ValidatedConfig, listen, sweep},
     error::leaves_connection_usable,
     inbox::Inbox,
 };
@@ -128,16 +130,16 @@ impl Worker<'_> {
     /// Waits for the next submission. Meanwhile the connection is kept for a while if that is safe,
     /// and then closed. `None` if the pipeline was dropped.
     async fn wait_while_idle(&mut self) -> Option<Submission> {
-        if self.connection.keep_while_idle() {
+        self.connection.begin_idle_period();
+        if self.connection.is_open() {
             tokio::select! {
                 biased;
                 () = self.connection.watch() => {}
                 () = self.settings.dialer.runtime.sleep(IDLE_CONNECTION_TTL) => {}
                 submission = self.intake.arrivals.recv() => return submission,
             }
+            self.connection.close();
         }
-
-        self.connection.close();
         self.intake.arrivals.recv().await
     }
 
@@ -162,31 +164,40 @@ impl Worker<'_> {
                 self.connection.send_test(link).await;
             }
 
-            // This makes the holders confirm their leases, in a call that also starts to listen. So
-            // each revocation shows either in the response to that call or in a notification.
             let now = runtime.now();
-            if self.listen_policy.start_if_due(&self.intake.activity, now) {
-                self.inbox.revocations.notify_may_have_missed();
-            }
+            self.start_listening_if_due(now);
 
             if now >= self.next_sweep {
                 let interval = match self.sweep().await {
                     // The next sweep stays due, so that sweeps alternate with the submissions.
-                    Ok(sweep::Outcome::ClaimsLeft) => continue,
+                    Ok(sweep::Outcome::ExpiredRowsLeft) => continue,
                     Err(_) if self.wants_revocations() => RECONNECT_SWEEP_INTERVAL,
                     Ok(sweep::Outcome::Finished) | Err(_) => SWEEP_INTERVAL,
                 };
                 self.next_sweep = runtime.now() + interval;
 
-                // The check for idleness runs once per sweep interval.
-                self.intake.add_arrivals();
-                self.intake.activity.forget_expired(now);
-                self.server.holds.forget_ended(now);
+                self.catch_up(now);
                 if self.intake.is_idle(now) {
                     return Stop::Idle;
                 }
             }
         }
+    }
+
+    /// To start listening, this tells the holders that they may have missed a revocation. They
+    /// confirm their leases, and that call carries the `LISTEN`. So each revocation shows either in
+    /// the response to that call or in a notification.
+    fn start_listening_if_due(&mut self, now: Timestamp) {
+        if self.listen_policy.start_if_due(&self.intake.activity, now) {
+            self.inbox.lockers.notify_may_have_missed();
+        }
+    }
+
+    /// Takes in new submissions, and forgets the leases and minimum holds that have ended.
+    fn catch_up(&mut self, now: Timestamp) {
+        self.intake.add_arrivals();
+        self.intake.activity.advance_to(now);
+        self.server.holds.forget_ended(now);
     }
 
     /// When the loop has something to do even if nothing arrives.
@@ -221,13 +232,15 @@ impl Worker<'_> {
 
     /// Shortens the current interval between sweeps to [`RECONNECT_SWEEP_INTERVAL`].
     fn sweep_early_to_reconnect(&mut self) {
-        // `next_sweep` is usually the time of the last sweep plus `SWEEP_INTERVAL`.
-        self.next_sweep = (self.next_sweep + RECONNECT_SWEEP_INTERVAL).before(SWEEP_INTERVAL);
+        let time_saved = SWEEP_INTERVAL.saturating_sub(RECONNECT_SWEEP_INTERVAL);
+        self.next_sweep = self.next_sweep.before(time_saved);
     }
 
     /// Takes the open connection for a round trip, or connects.
     async fn take_link(&mut self) -> Result<Link> {
-        self.connection.take(self.intake.activity.tracks_leases()).await
+        let has_leases = self.intake.activity.tracks_leases();
+        let attempts = if has_leases { Attempts::Staggered } else { Attempts::Single };
+        self.connection.take(attempts).await
     }
 
     /// Sweeps once. This fails only if the connection does.
@@ -238,13 +251,10 @@ impl Worker<'_> {
         self.update_listening(&mut link);
 
         // A sweep has no callers of its own, but those in the backlog wait behind it.
-        let when_overdue = self.intake.time_out_callers(
-            &mut [],
-            self.settings,
-            self.connection.server_is_working_fn(),
-        );
+        let should_keep_waiting = self.connection.should_keep_waiting_fn();
+        let timing_out = self.intake.time_out_callers(&mut [], self.settings, should_keep_waiting);
 
-        match self.connection.sweep(link, when_overdue).await {
+        match self.connection.sweep(link, timing_out).await {
             Ok(reply) => {
                 self.failed_sweeps.clear();
                 self.server.update(&reply, sent_at, &mut self.intake.backlog);

@@ -1,8 +1,8 @@
 //! One round trip of the worker: from the backlog to the server, and back to the callers.
 //!
 //! [`Worker::send_backlog`] takes batches from the backlog, sends them in one call, and gives each
-//! response to its caller. An operation returns to the backlog if its key was busy, or if the
-//! server ran out of time before its batch.
+//! response to its caller, once [`responses`](super::responses) has completed and recorded it. An
+//! operation returns to the backlog if its key was busy, or if the server had no time for it.
 
 use leasehold::{Error, Result, Timestamp};
 
@@ -20,18 +20,20 @@ impl Worker<'_> {
     pub(super) async fn send_backlog(&mut self) {
         let runtime = &self.settings.dialer.runtime;
         let link = self.take_link().await;
+        // This comes before the check of `link`, so that a failure also reaches the callers that
+        // have arrived while connecting.
         self.intake.gather(runtime.clock()).await;
         let link = match link {
             Ok(link) => link,
             // The whole backlog fails, so that nothing piles up while the server is unreachable.
             Err(error) => {
-                self.server.holds.record_failure();
+                self.server.holds.make_restores_due_again();
                 return self.intake.backlog.fail_all(&error);
             }
         };
 
         let sent_at = runtime.now();
-        let max_batches = link.capacity(self.intake.backlog.renewals());
+        let max_batches = link.latency.max_batches(self.intake.backlog.renewals());
         let mut batches = self.intake.backlog.take(max_batches, sent_at);
         if batches.is_empty() {
             return self.connection.put_back(link);
@@ -43,15 +45,16 @@ impl Worker<'_> {
         let mut submissions = batches.into_iter().flatten();
         match responses {
             Ok(responses) => {
-                self.intake.linger.record_response(responses.len(), now.since(sent_at), now);
+                // These callers may be back soon, so the next batch may wait for them.
+                self.intake.linger.record_round_trip(responses.len(), now.since(sent_at), now);
                 for (response, submission) in responses.into_iter().zip(&mut submissions) {
-                    self.record_response(&submission, &response, now);
+                    self.track_outcome(&submission, &response, now);
                     self.respond_or_postpone(submission, response, now);
                 }
                 self.put_back_unprocessed(submissions);
             }
             Err(error) => {
-                self.server.holds.record_failure();
+                self.server.holds.make_restores_due_again();
                 for submission in submissions {
                     self.fail(submission, &error, now);
                 }
@@ -76,18 +79,16 @@ impl Worker<'_> {
             self.intake.unsent.record_sent(submission);
         }
 
-        let when_overdue = self.intake.time_out_callers(
-            batches,
-            self.settings,
-            self.connection.server_is_working_fn(),
-        );
+        // This future runs only once the response is overdue.
+        let should_keep_waiting = self.connection.should_keep_waiting_fn();
+        let timing_out = self.intake.time_out_callers(batches, self.settings, should_keep_waiting);
         let sent_at = self.settings.dialer.runtime.now();
-        let replies = self.connection.call(link, client, &encoded, when_overdue).await?;
+        let replies = self.connection.call(link, client, &encoded, timing_out).await?;
 
         self.update_server_state(&replies, &encoded, sent_at);
         let mut responses = Vec::new();
         for (reply, batch) in replies.into_iter().zip(batches.iter()) {
-            responses.extend(self.server.unpack(reply, batch));
+            responses.extend(self.unpack(reply, batch));
         }
         for response in &mut responses {
             self.add_client_fields(response, sent_at);
@@ -103,43 +104,6 @@ impl Worker<'_> {
             if batch.asks_limit {
                 self.server.report_confirmation_limit(reply, sent_at);
             }
-        }
-    }
-
-    /// Fills in the fields of a response that come from this process instead of the server.
-    fn add_client_fields(&self, response: &mut Response, sent_at: Timestamp) {
-        match response {
-            Response::Granted(granted) => granted.sent = sent_at,
-            Response::Held(held) => {
-                held.is_notified = self.inbox.is_receiving();
-                held.has_stale_session_ended = self.connection.has_ended_stale_session();
-            }
-            _ => {}
-        }
-    }
-
-    /// Shows a response to the parts of the worker that track leases, waiters and latency.
-    fn record_response(&mut self, submission: &Submission, response: &Response, now: Timestamp) {
-        self.intake.activity.record_outcome(submission, Some(response), now);
-        self.intake.unsent.record_response(submission, response);
-
-        let listening = self.connection.listening();
-        match response {
-            Response::Held(held) if held.is_queued() && listening != Listening::Never => {
-                self.listen_policy.record_waiter(now);
-            }
-            Response::Granted(_) if listening == Listening::Off => {
-                if let Some(id) = submission.id {
-                    self.listen_policy.record_unwatched(id, now);
-                }
-            }
-            _ => {}
-        }
-
-        // The server waits for a durable commit when it changes a lease.
-        let has_succeeded = matches!(response, Response::Granted(_) | Response::Done(true));
-        if has_succeeded && submission.id.is_some() {
-            self.connection.note_commit();
         }
     }
 
@@ -167,6 +131,7 @@ impl Worker<'_> {
     fn fail(&mut self, submission: Submission, error: &Error, now: Timestamp) {
         self.intake.activity.record_outcome(&submission, None, now);
         if self.connection.was_stale() {
+            // The connection was dropped while idle, which is no outage: `Pipeline::call` retries.
             submission.respond(Ok(Response::StaleConnection(error.clone())));
         } else {
             submission.respond(Err(error.clone()));
@@ -175,7 +140,8 @@ impl Worker<'_> {
 }
 
 fn encode(batch: &[Submission], client: &str) -> Batch {
-    // The confirmation limit is at least `MAX_TTL_WAIT`, so only a longer lease needs to know it.
+    // The server can require holders to confirm their leases within a limit. That limit is at least
+    // `MAX_TTL_WAIT`, so only a longer lease needs to ask for it.
     let mut ttls = batch.iter().filter_map(|submission| submission.ttl);
     let asks_limit = ttls.any(|ttl| ttl > MAX_TTL_WAIT);
 
