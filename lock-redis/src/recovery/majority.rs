@@ -11,6 +11,10 @@ use redis::ConnectionAddr;
 use super::server::{Confirmation, Setup};
 use crate::connection::Address;
 
+/// Identifies the election of a primary. It changes when the primary is replaced, but not when its
+/// address changes.
+pub(super) type ElectionId = u64;
+
 /// The voters of a failover. The default methods suit a single address, which has none.
 #[async_trait]
 pub(crate) trait Majority: Send + Sync {
@@ -48,9 +52,9 @@ pub(crate) trait Majority: Send + Sync {
         None
     }
 
-    /// A number that changes when this primary is replaced, but not when its address changes.
-    /// `None` if the voters know of no replacement.
-    fn elected(&self) -> Option<u64> {
+    /// The election of the current primary. `None` if the voters know of no failover.
+    fn elected(&self) -> Option<ElectionId> {
+        // Failovers are counted from 1.
         self.failover().filter(|failover| *failover > 0)
     }
 }

@@ -13,11 +13,11 @@ use crate::connection::Epoch;
 pub(super) struct ProcessState {
     pub(super) leases: Leases,
     pub(super) servers: Servers,
-    /// Whether a timer waits for the next change of a lease. If none does, a change wakes nobody.
-    pub(super) awaits_change: bool,
+    /// Set by a timer that waits for the next change of a lease. Otherwise a change wakes nobody.
+    pub(super) signals_next_change: bool,
     /// Whether a locker listens for lost leases.
     pub(super) has_locker: bool,
-    /// Whether this backend has voted in a quorum, which does not tell its holders of a loss.
+    /// Whether this backend has voted in a quorum. A quorum does not pass such losses on.
     pub(super) has_voted: bool,
     /// Whether this process has begun to leave the registries, and some server has not confirmed.
     pub(super) is_signing_off: bool,
@@ -25,10 +25,13 @@ pub(super) struct ProcessState {
 
 impl ProcessState {
     /// The server of the registration with this number, and the leases on all servers. A server
-    /// stays for as long as its registration exists.
-    pub(super) fn server_and_leases(&mut self, number: u64) -> (&mut ServerSlot, &mut Leases) {
+    /// stays at least as long as its registration exists.
+    pub(super) fn server_and_leases(
+        &mut self,
+        registration_number: u64,
+    ) -> (&mut ServerSlot, &mut Leases) {
         let slots = &mut self.servers.slots;
-        let index = slots.partition_point(|slot| slot.registration_number < number);
+        let index = slots.partition_point(|slot| slot.registration_number < registration_number);
         (&mut slots[index], &mut self.leases)
     }
 

@@ -20,7 +20,9 @@ pub(crate) use self::{
         BatchReply, ReclaimReply, ReleaseReply, RevokeReply, cut_short, downgraded, extended,
         reclaimed, released, revoked,
     },
-    recovery::{Entry, HeartbeatReply, Registered, RegistrySummary, heartbeat, pieces},
+    recovery::{
+        Entry, HeartbeatReply, IncompleteManifest, Registered, Registry, heartbeat, pieces,
+    },
 };
 
 /// A time on the server's clock, in µs.

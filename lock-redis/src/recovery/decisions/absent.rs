@@ -15,7 +15,7 @@ use super::{
     copying, heartbeat,
     heartbeat_payload::{Heartbeat, Reason},
     notice::Log,
-    reclaim::{self, CLAIMS_PER_SCRIPT, MAX_SCRIPTS_IN_FLIGHT, Reclaims},
+    reclaim::{self, CLAIMS_PER_SCRIPT, MAX_SCRIPTS_IN_FLIGHT, Reclaims, Replies},
 };
 use crate::recovery::{
     leases::{Claim, ClaimState},
@@ -29,8 +29,7 @@ const SLICE_SIZE: usize = 4 * CLAIMS_PER_SCRIPT;
 /// The number of consecutive failed attempts after which a warning is logged.
 const FAILURES_BEFORE_WARNING: u32 = 3;
 
-/// One attempt to reclaim the leases of absent processes. Its public methods return the next step,
-/// or `None` when it has ended.
+/// One attempt to reclaim the leases of absent processes. Its public methods return the next step.
 pub(crate) struct AbsentReclaim {
     /// Keeps other rounds from starting an attempt until it is dropped.
     _guard: AttemptGuard,
@@ -47,6 +46,8 @@ pub(crate) enum AbsentReclaimStep {
     ReclaimSlice(Vec<Claim>),
     /// Reports the progress to the server, which otherwise assigns the work to another process.
     ReportProgress(Call<Box<Heartbeat>>),
+    /// The attempt has ended.
+    Done,
 }
 
 impl AbsentReclaim {
@@ -56,10 +57,10 @@ impl AbsentReclaim {
     }
 
     /// Reads the manifests that are still unread, or else takes the next slice of leases.
-    pub(crate) fn next_step(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
+    pub(crate) fn next_step(&mut self, cx: &mut Context<'_>) -> AbsentReclaimStep {
         let names = cx.server.absent.unread();
         if cx.is_current() && !names.is_empty() {
-            return Some(read_manifests(cx, names));
+            return read_manifests(cx, names);
         }
         self.next_slice(cx)
     }
@@ -70,15 +71,15 @@ impl AbsentReclaim {
         cx: &mut Context<'_>,
         names: Vec<String>,
         value: &Value,
-    ) -> Result<Option<AbsentReclaimStep>> {
+    ) -> Result<AbsentReclaimStep> {
         let has_got_pieces = copying::record_response(cx, &names, value)?;
         if has_got_pieces {
-            return Ok(Some(read_manifests(cx, names)));
+            return Ok(read_manifests(cx, names));
         }
         Ok(self.next_slice(cx))
     }
 
-    fn next_slice(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
+    fn next_slice(&mut self, cx: &mut Context<'_>) -> AbsentReclaimStep {
         if !cx.is_current() {
             return self.end(cx);
         }
@@ -88,19 +89,21 @@ impl AbsentReclaim {
         let slice = absent.next_slice(SLICE_SIZE, copies, revoked, server_time);
         if slice.is_empty() {
             // Even an empty slice can complete a process, if its leases have expired.
-            return self.finish_slice(cx).or_else(|| self.end(cx));
+            return self.finish_slice(cx).unwrap_or_else(|| self.end(cx));
         }
-        Some(AbsentReclaimStep::ReclaimSlice(slice))
+        AbsentReclaimStep::ReclaimSlice(slice)
     }
 
-    /// Records the claims that the server could not store. These do not include leases that have
-    /// ended.
+    /// Records the claims that the server could not store. A lease that has ended gets an `Ok`
+    /// reply, and is not retried.
     pub(crate) fn record_claims(
         &mut self,
         claims: Vec<Claim>,
         response: Result<Value>,
     ) -> Result<()> {
-        let replies = reclaim::parse_replies(response, claims.len())?;
+        let Replies::Received(replies) = reclaim::parse_replies(response, claims.len())? else {
+            return Ok(());
+        };
         for (claim, reply) in claims.into_iter().zip(replies) {
             if let Err(error) = reply {
                 self.rejected.push(claim);
@@ -110,18 +113,18 @@ impl AbsentReclaim {
         Ok(())
     }
 
-    /// Continues after the scripts of a slice were `sent`. If one has failed entirely, this attempt
+    /// Continues after the scripts of a slice were sent. If one has failed entirely, this attempt
     /// ends, and the next one resumes from there.
     pub(crate) fn record_slice(
         &mut self,
         cx: &mut Context<'_>,
-        sent: Result<()>,
-    ) -> Option<AbsentReclaimStep> {
+        scripts_result: Result<()>,
+    ) -> AbsentReclaimStep {
         if !cx.is_current() {
             return self.end(cx);
         }
-        match sent {
-            Ok(()) => self.finish_slice(cx).or_else(|| self.next_step(cx)),
+        match scripts_result {
+            Ok(()) => self.finish_slice(cx).unwrap_or_else(|| self.next_step(cx)),
             Err(error) => {
                 self.failure = Some(error);
                 self.end(cx)
@@ -130,7 +133,7 @@ impl AbsentReclaim {
     }
 
     /// Removes the current slice from the remaining work. Returns a heartbeat that reports the
-    /// progress. Here `None` only means that there was none, and does not end the attempt.
+    /// progress, if there was any.
     fn finish_slice(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
         let rejected = mem::take(&mut self.rejected);
         for Completed { name, lease_count } in cx.server.absent.finish_slice(&rejected) {
@@ -143,11 +146,11 @@ impl AbsentReclaim {
         Some(AbsentReclaimStep::ReportProgress(heartbeat::prepare(cx, Reason::Update)))
     }
 
-    /// Ends the attempt, and logs its failure if it had one. There is never a next step.
-    fn end(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
+    /// Ends the attempt, and logs its failure if it had one.
+    fn end(&mut self, cx: &mut Context<'_>) -> AbsentReclaimStep {
         let Some(error) = self.failure.take() else {
             cx.server.absent.failures = 0;
-            return None;
+            return AbsentReclaimStep::Done;
         };
 
         cx.server.absent.failures += 1;
@@ -156,7 +159,7 @@ impl AbsentReclaim {
         } else {
             cx.log(Log::ReclaimForAbsentFailed(error));
         }
-        None
+        AbsentReclaimStep::Done
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
     let keyspace = cx.environment.keyspace;
     let mut args = vec![cx.server.revoked.last_read().to_owned()];
     for name in names {
-        args.extend([name.clone(), cx.server.copies.last_piece(name).to_string()]);
+        args.extend([name.clone(), cx.server.copies.resume_after(name).to_string()]);
     }
 
     Request::Script {
@@ -44,13 +44,13 @@ pub(crate) fn record_response(
     value: &Value,
 ) -> Result<bool> {
     let read = reply::pieces(value)?;
-    let has_pieces = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());
-    for (name, (head, first_piece, pieces)) in names.iter().zip(read.manifests) {
-        cx.server.copies.add(name, head, first_piece, pieces);
+    let has_pieces = read.manifests.iter().any(|manifest| !manifest.pieces.is_empty());
+    for (name, manifest) in names.iter().zip(read.manifests) {
+        cx.server.copies.add(name, manifest.head, manifest.first_number, manifest.pieces);
     }
 
-    for (id, ends) in read.revoked {
-        record_revocation(cx, id, ends);
+    for revocation in read.revoked {
+        record_revocation(cx, revocation.hex_id, revocation.expires_at);
     }
     cx.server.revoked.record_read(read.last_revocation);
     Ok(has_pieces)

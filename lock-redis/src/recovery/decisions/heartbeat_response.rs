@@ -16,9 +16,10 @@ use redis::Value;
 use super::{
     context::{Call, Context},
     heartbeat::forget_replicated_entry,
-    heartbeat_payload::Heartbeat,
+    heartbeat_payload::{Heartbeat, Reason},
     heartbeat_upload::finish_or_follow_up,
-    notice::{Log, Notice},
+    notice::Notice,
+    quarantine_log::log_quarantine,
 };
 use crate::{
     args::micros,
@@ -27,10 +28,11 @@ use crate::{
     key,
     recovery::{
         ServerTime,
+        leases::Affected,
         manifest::Absent,
         server::{EpochStatus, LastHeartbeat, Migration, Phase, Setup},
     },
-    reply::{self, HeartbeatReply, Registered, RegistrySummary},
+    reply::{self, HeartbeatReply, Registered, Registry},
     timing::{HEARTBEAT_INTERVAL, RENEWAL_PAUSE, SHORTEST_QUARANTINE},
 };
 
@@ -99,37 +101,45 @@ fn on_first_response(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) 
     // The server may have deferred the start of the epoch until now.
     cx.server.epoch.joined_at = sent;
 
-    // A flush removes the entry from the replicas too, and the server may have granted leases
-    // before this process noticed the flush.
+    // Any new epoch may have begun with a flush, which removes the entry from the replicas too. The
+    // leases that were granted before this process noticed that have wrongly counted on the entry.
     let epoch_age = Duration::from_micros(reply.now.saturating_sub(reply.epoch_start));
-    forget_replicated_entry(cx, sent.before(epoch_age));
+    let epoch_began = sent.before(epoch_age);
+    forget_replicated_entry(cx, Affected::ReceivedSince(epoch_began));
 
-    // Behind a single address, a process that is late for this epoch has kept using the old
-    // primary. That primary misses this epoch's renewals, which begin after the renewal pause. So
-    // it may have granted this process a key that another still holds here. Replaying the release
-    // of such a grant would end the other's lease.
     let is_late = reply.was_established && !cx.server.has_settled_in(reply.epoch_start);
     if is_late && cx.server.settings.setup == Setup::Address {
         let pause_ended = (sent + RENEWAL_PAUSE).before(epoch_age);
-        cx.leases.forget_releases(cx.shard(), pause_ended);
+        forget_releases_on_old_primary(cx, pause_ended);
     }
+}
+
+/// Behind a single address, a process that is late for this epoch has kept using the old primary.
+/// That primary misses this epoch's renewals, which begin after the renewal pause. So it may have
+/// granted this process a key that another still holds here. Replaying the release of such a grant
+/// would end the other's lease.
+fn forget_releases_on_old_primary(cx: &mut Context<'_>, pause_ended: Timestamp) {
+    cx.leases.forget_releases(cx.shard(), pause_ended);
 }
 
 fn record_own_entry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
     let entry = &mut cx.server.entry;
-    let has_no_entry = reply.registered_until == 0;
-    entry.until =
-        heartbeat.sent + Duration::from_micros(reply.registered_until.saturating_sub(reply.now));
-    entry.stored_end = Some(reply.registered_until);
-    entry.is_removed = has_no_entry && reply.is_open_standalone;
+    // The script takes an entry that ends at time 0 for no entry.
+    let stored_end = reply.registered_until.unwrap_or(0);
+    entry.stored_end = Some(stored_end);
+    entry.until = heartbeat.sent + Duration::from_micros(stored_end.saturating_sub(reply.now));
+    // An idle process stops its heartbeats once the entry counts as removed. It still needs them to
+    // follow a quarantine or the replicas.
+    entry.is_removed = reply.registered_until.is_none() && reply.is_open_standalone;
 
     let payload = &heartbeat.payload;
     let ttl = if reply.is_open_standalone {
-        payload.entry_ttl.alone
+        payload.entry_ttl.without_replicas
     } else {
         payload.entry_ttl.with_replicas
     };
-    entry.ttl = if payload.is_periodic() { ttl } else { entry.ttl.max(ttl) };
+    // Only a periodic heartbeat can shorten the entry.
+    entry.ttl = if payload.reason == Reason::Periodic { ttl } else { entry.ttl.max(ttl) };
 }
 
 /// Records the state of the epoch, and makes this heartbeat the last one.
@@ -139,20 +149,14 @@ fn record_epoch(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered)
     server.epoch.status = EpochStatus::from_reply(reply, heartbeat.epoch_key.clone(), sent, cx.now);
     server.last_epoch_check = sent;
 
-    // If the server's clock is behind, remember the time that it must reach, since the server may
-    // lose its data again before that. The shortest quarantine covers a small difference anyway.
-    let is_far_ahead = |time: &ServerTime| *time > reply.now + micros(SHORTEST_QUARANTINE);
-    let latest_time = server.last_heartbeat.latest_time(sent);
-    // The server waits no longer than its quarantine, whose end is 0 in an open epoch.
-    let awaited_time =
-        latest_time.map(|latest| latest.min(reply.earliest_opening)).filter(is_far_ahead);
+    let clock_must_reach = time_the_clock_must_reach(&server.last_heartbeat, reply, sent);
     let flushes = field(&reply.replication, "flushes").and_then(|count| count.parse().ok());
 
     server.last_heartbeat = LastHeartbeat {
         sent,
         round_trip: cx.now.since(sent),
-        responded_at: Some(reply.now),
-        awaited_time,
+        server_time_then: Some(reply.now),
+        clock_must_reach,
         epoch_id: server.epoch.id.clone(),
         epoch_start: reply.epoch_start,
         epoch_key: Some(heartbeat.epoch_key.clone()),
@@ -161,10 +165,25 @@ fn record_epoch(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered)
         flushes: flushes.unwrap_or_default(),
     };
 
-    // A connection that has ended may lead to an old primary, which proves nothing of the next.
+    // An open epoch shows that the latest failover is complete. But if the connection has ended,
+    // the response may be from the primary that this failover has replaced.
     if server.epoch.is_open() && !cx.environment.connection_has_ended {
         server.settled_failover = server.last_heartbeat.failover;
     }
+}
+
+/// The time that a server's clock must reach if it is far behind the `previous` heartbeat. This
+/// process remembers it, since the server may lose its data again before then.
+fn time_the_clock_must_reach(
+    previous: &LastHeartbeat,
+    reply: &Registered,
+    sent: Timestamp,
+) -> Option<ServerTime> {
+    // The server waits for its clock only during its quarantine.
+    let time = previous.token_floor(sent)?.min(reply.earliest_opening?);
+    // The shortest quarantine covers a small difference anyway.
+    let is_far_ahead = time > reply.now + micros(SHORTEST_QUARANTINE);
+    is_far_ahead.then_some(time)
 }
 
 /// Records which processes are absent, and whether others have revoked leases.
@@ -182,35 +201,18 @@ fn record_other_processes(cx: &mut Context<'_>, reply: &Registered) {
 /// Stores the copy or summary of the registry from a response.
 fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Registered) {
     let server = &mut *cx.server;
-    if let Some(RegistrySummary { ends, needs }) = reply.summary {
-        // Unless the server needs a certain copy, one from the last heartbeat interval will do,
-        // since some other process has read the registry in that time.
-        let read_from =
-            needs.unwrap_or_else(|| reply.now.saturating_sub(micros(HEARTBEAT_INTERVAL)));
-        server.copies.summarize(read_from, server.last_heartbeat.to_local(ends), heartbeat.sent);
-    } else if heartbeat.reads_registry {
-        server.copy_registry(mem::take(&mut reply.others), reply.lag, heartbeat.sent);
-    }
-}
-
-/// Logs the beginning and the end of a quarantine, once each, and its remaining time in between.
-fn log_quarantine(cx: &mut Context<'_>) {
-    let epoch = &mut cx.server.epoch;
-    if epoch.is_open() {
-        if mem::take(&mut epoch.is_logged_as_closed) {
-            let reclaimed = epoch.reclaimed_count;
-            let took = cx.now.since(epoch.joined_at);
-            cx.log(Log::QuarantineEnded { reclaimed, took });
+    match mem::take(&mut reply.registry) {
+        Registry::Summary { leases_end_at, needs_copy_since } => {
+            // Unless the server needs a certain copy, one from the last heartbeat interval will do,
+            // since some other process has read the registry in that time.
+            let read_from = needs_copy_since
+                .unwrap_or_else(|| reply.now.saturating_sub(micros(HEARTBEAT_INTERVAL)));
+            let until = server.last_heartbeat.to_local(leases_end_at);
+            server.copies.record_summary(read_from, until, heartbeat.sent);
         }
-        return;
-    }
-
-    let left = epoch.remaining_quarantine(cx.now);
-    if epoch.is_logged_as_closed {
-        cx.log(Log::QuarantineContinues { left });
-    } else {
-        epoch.is_logged_as_closed = true;
-        let awaited_sample = epoch.status.awaited_sample.clone();
-        cx.log(Log::QuarantineBegan { left, awaited_sample });
+        Registry::Entries { entries, lag } if heartbeat.reads_registry => {
+            server.copies.replace(entries, lag, heartbeat.sent, &server.last_heartbeat);
+        }
+        Registry::Entries { .. } => {}
     }
 }

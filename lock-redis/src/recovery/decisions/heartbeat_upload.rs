@@ -2,29 +2,22 @@
 //!
 //! A manifest lists a process's leases, as a head and numbered pieces. A heartbeat carries only so
 //! many pieces, and the response names those that the server still lacks, also of other processes.
-//! They are sent in *follow-up* heartbeats. Once none is missing, the manifest counts as published,
-//! and the wait for the replicas to receive it begins.
+//! They are sent in *follow-up* heartbeats. When no follow-up is needed, the manifest counts as
+//! published, and `heartbeat_replication.rs` waits for the replicas to receive it.
 
 use std::time::Duration;
 
-use leasehold::{Result, Timestamp};
+use leasehold::{LeaseId, Result, Timestamp};
 
 use super::{
     context::{Call, Context},
-    heartbeat::build_call,
-    heartbeat_args::{MAX_PIECE_BYTES, pieces_after},
+    heartbeat::begin_sending,
+    heartbeat_args::{MAX_PIECE_BYTES, missing_pieces},
     heartbeat_payload::{Heartbeat, HeartbeatPayload, Reason},
+    heartbeat_replication::record_replication,
     outcomes::add_revoked,
 };
-use crate::{
-    error::unavailable,
-    recovery::{
-        leases::{Listing, Protected},
-        server::{Replication, Server, Setup, Trust},
-    },
-    reply::Registered,
-    timing::UNLISTED_LIMIT,
-};
+use crate::{error::unavailable, recovery::server::Server, reply::Registered};
 
 /// Returns a follow-up heartbeat with the pieces that the server still lacks, if one is needed.
 pub(super) fn finish_or_follow_up(
@@ -35,16 +28,16 @@ pub(super) fn finish_or_follow_up(
     let Heartbeat { payload, sent, .. } = heartbeat;
     let server = &mut *cx.server;
 
-    // `wanted` names each incomplete manifest, with the last piece that the server has of it.
-    let own = reply.to_upload.iter().find(|(name, _)| *name == server.settings.name);
-    server.writer.last_stored_piece = match own {
-        Some((_, last_stored)) => *last_stored,
+    let own = reply.to_upload.iter().find(|manifest| manifest.process == server.settings.name);
+    server.publication.last_stored_piece = match own {
+        Some(manifest) => manifest.last_stored_piece,
         None => server.writer.pieces.last_number(),
     };
 
     // Ignore the pieces that this process does not have either.
-    reply.to_upload.retain(|(name, last)| pieces_after(server, name, *last).next().is_some());
-    // An announcement gets no follow-up, since its process must first reclaim its leases.
+    reply.to_upload.retain(|manifest| missing_pieces(server, manifest).next().is_some());
+    // An announcement gets no follow-up, since its process must first reclaim its leases. It
+    // lists no lease, so none counts as published too soon.
     if payload.reason == Reason::Announce || reply.to_upload.is_empty() {
         record_published(cx, payload, &reply, sent);
         return Ok(None);
@@ -61,17 +54,18 @@ pub(super) fn finish_or_follow_up(
         return Err(unavailable("the server does not store the pieces of a manifest"));
     }
 
-    let follow_up = HeartbeatPayload { is_follow_up: true, uploads: reply.to_upload, ..payload };
-    Ok(Some(build_call(cx, follow_up)))
+    let reason = payload.reason.for_follow_up();
+    let follow_up = HeartbeatPayload { reason, uploads: reply.to_upload, ..payload };
+    Ok(Some(begin_sending(cx, follow_up)))
 }
 
 /// Whether to upload the rest of a long manifest later. Until the epoch is settled, renewals are
-/// waiting for the connection. But a heartbeat for a grant must upload all of it.
+/// waiting for the connection. But if an operation waits for the manifest, all is uploaded.
 fn should_defer_upload(server: &Server, reason: Reason) -> bool {
-    let lacking = server.writer.pieces.starting_at(server.writer.last_stored_piece + 1);
+    let lacking = server.writer.pieces.starting_at(server.publication.last_stored_piece + 1);
     let lacking_bytes: usize = lacking.map(|(_, text)| text.len()).sum();
-    let is_for_grant = matches!(reason, Reason::Grant(_));
-    lacking_bytes > MAX_PIECE_BYTES && !server.epoch.is_settled() && !is_for_grant
+    let is_awaited = matches!(reason, Reason::Grant(_) | Reason::Operation);
+    lacking_bytes > MAX_PIECE_BYTES && !server.epoch.is_settled() && !is_awaited
 }
 
 /// Records that the server has stored the manifest of a heartbeat that was sent at `sent`.
@@ -85,48 +79,15 @@ fn record_published(
     if is_whole {
         cx.leases.finish_manifest(cx.shard());
     }
-    cx.leases.record_published(&payload.listings, sent, cx.now);
+    cx.leases.record_published(&payload.unsent_notes.listings, sent, cx.now);
 
-    // The manifest no longer lists these revoked leases, so their revocations can expire soon.
-    // Adding them again with no time left shortens them, which saves every process reading them.
-    add_revoked(cx, &payload.omitted_revoked, Duration::ZERO);
-    record_replication(cx, reply, is_whole.then_some(payload.listings), sent);
+    shorten_revocations(cx, &payload.unsent_notes.omitted_revoked);
+    record_replication(cx, reply, is_whole.then_some(payload.unsent_notes.listings), sent);
 }
 
-/// Records what the replicas have received, according to a heartbeat that was sent at `sent`.
-/// `whole_manifest` is set if that heartbeat has published a manifest of all leases.
-fn record_replication(
-    cx: &mut Context<'_>,
-    reply: &Registered,
-    whole_manifest: Option<Vec<Listing>>,
-    sent: Timestamp,
-) {
-    let Server { epoch, settings, entry, trust, .. } = &mut *cx.server;
-    let environment = cx.environment;
-
-    // Each epoch id has a `Trust` of its own.
-    let previous = trust.take_if(|trust| trust.epoch_id != epoch.id);
-    let trust = trust.get_or_insert_with(|| {
-        Trust::new(&epoch.id, environment.address, epoch.elected, settings.setup, sent, previous)
-    });
-
-    // A new epoch waits for the unlisted leases of an absent process only up to this limit.
-    let entry_until = entry.until.min(sent + UNLISTED_LIMIT);
-    let protected = whole_manifest.map(|listings| Protected { listings, entry_until });
-
-    let seen = Replication::read(&reply.replication);
-    let replicated = trust.record_heartbeat(
-        &seen,
-        protected,
-        environment.replicas,
-        sent,
-        cx.now,
-        settings.margin,
-    );
-    if trust.is_confirmed_by_replicas && settings.setup == Setup::Sentinels {
-        epoch.followed_from.get_or_insert(reply.now);
-    }
-    if let Some(protected) = replicated {
-        cx.leases.record_replicated(settings.shard, &protected);
-    }
+/// Lets the revocations of these leases expire soon, since the manifest no longer lists them. Every
+/// process has to read them until then.
+fn shorten_revocations(cx: &mut Context<'_>, ids: &[LeaseId]) {
+    let time_left = Duration::ZERO;
+    add_revoked(cx, ids, time_left);
 }

@@ -1,8 +1,8 @@
-//! The regular check of a process that holds nothing, on a server without replicas.
+//! The regular check of a server, which is a heartbeat unless this process is [idle](is_idle).
 //!
-//! Such a process has no registry entry, and needs no heartbeat. It only reads the other processes'
-//! entries and manifests, so that it can still restore them after a data loss. An operation may
-//! interrupt these reads. Each step returns the next [`IdleStep`], and is skipped unless it is due:
+//! An idle process has no registry entry, and needs no heartbeat. It only reads the others' entries
+//! and manifests, so that it can still restore them after a data loss. An operation may interrupt
+//! these reads. Each step returns the next [`IdleStep`], and is skipped unless it is due:
 //!
 //! ```text
 //! Registry ──> Epoch ──> Manifests ──> Done
@@ -32,11 +32,12 @@ const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(300);
 /// Up to this many processes, reading their manifests takes fewer commands than a heartbeat.
 const MAX_IDLE_READS: usize = 16;
 
-/// Whether this process is deregistered, and has neither leases nor waiters.
+/// Whether this process is deregistered, and has neither leases nor waiters. An entry counts as
+/// removed only on a server without replicas.
 pub(crate) fn is_idle(server: &Server, leases: &Leases, now: Timestamp) -> bool {
     server.entry.is_removed
         && server.epoch.is_settled()
-        && !leases.has_waiters()
+        && !leases.demand.has_waiters()
         && !leases.has_any(server.settings.shard, now)
 }
 
@@ -116,7 +117,8 @@ impl IdleRead {
         // flushed.
         let one_is_gone =
             self.others.as_ref().is_some_and(|all| server.copies.has_unlisted_process(all, now));
-        // The server has announced a new epoch over pub/sub since the last check.
+        // The server has announced a new epoch over pub/sub since the last check. At equal times,
+        // the announcement may have been the later one.
         let has_announcement = server.last_epoch_check <= server.last_announcement;
         let is_check_due = now.since(server.last_epoch_check) >= FLUSH_CHECK_INTERVAL;
         if one_is_gone || has_announcement || is_check_due {
@@ -164,13 +166,14 @@ impl IdleRead {
     /// Stores the results as the new copy of the registry.
     fn finish(self, cx: &mut Context<'_>) -> IdleStep {
         if let Some(others) = self.others {
-            let entries = others.into_iter().map(|(name, ends)| {
-                let head = cx.server.copies.head(&name).to_owned();
-                (name, ends, head)
+            let entries = others.into_iter().map(|(name, expires_at)| {
+                let head = cx.server.copies.head(&name).map(str::to_owned);
+                reply::Entry { name, expires_at, head }
             });
             // Only a closed epoch extends its entries by a lag, and this one is open.
             let lag = Duration::ZERO;
-            cx.server.copy_registry(entries.collect(), lag, self.start);
+            let entries = entries.collect();
+            cx.server.copies.replace(entries, lag, self.start, &cx.server.last_heartbeat);
         }
         IdleStep::Done
     }

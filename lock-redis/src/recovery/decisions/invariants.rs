@@ -18,7 +18,7 @@ pub(crate) fn broken_invariant(
         lease.storage != Storage::Stored && !leases.may_have_unreclaimed(lease.shard)
     };
     let is_published_too_soon = |lease: &Lease| {
-        lease.coverage.was_sent
+        lease.coverage.is_listed
             && confirmed_until(lease.shard)
                 .is_some_and(|end| lease.was_granted_after(lease.shard, end))
     };

@@ -1,7 +1,6 @@
 //! Decides what must happen before an operation is sent, if `admission.rs` does not admit it at
-//! once. `Session::admit` asks for the operation's [`Need`], and does the I/O for it.
-
-use std::time::Duration;
+//! once. `Session::admit` asks for the operation's [`Need`], and does the I/O for it. A downgrade
+//! needs a heartbeat, which [`prepare_downgrade_heartbeat`] sets up.
 
 use leasehold::{LeaseId, Result};
 
@@ -9,7 +8,7 @@ use super::{
     admission::Intent,
     context::Context,
     heartbeat_payload::Reason,
-    reliance::{Purpose, Reliance},
+    reliance::{Reliance, reject_early_extension},
 };
 
 /// What an operation must wait for before it is sent.
@@ -24,7 +23,8 @@ pub(crate) enum Need {
     Downgrade(LeaseId),
 }
 
-/// The first unmet precondition of an operation with this intent.
+/// The first unmet precondition of an operation with this intent. Fails if it is too early for an
+/// extension.
 pub(crate) fn need(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
     if cx.server.epoch.is_settled() { need_once_settled(cx, intent) } else { Ok(Need::Settlement) }
 }
@@ -32,22 +32,24 @@ pub(crate) fn need(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
 /// Like [`need`], once the server knows all leases of this process.
 pub(crate) fn need_once_settled(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
     match intent {
-        Intent::Acquire | Intent::Extend if cx.server.is_unconfirmed => {
+        Intent::Acquire | Intent::Extend if cx.server.last_confirmation_failed => {
             Ok(Need::Confirmation(Reliance::for_admission(cx, intent)))
         }
         Intent::Downgrade(id) if cx.leases.may_be_published_as_exclusive(id) => {
             Ok(Need::Downgrade(id))
         }
-        _ => {
-            Purpose::Admission(intent).check(cx)?;
+        Intent::Extend => {
+            reject_early_extension(cx)?;
+            Ok(Need::Nothing)
+        }
+        Intent::Acquire | Intent::Downgrade(_) | Intent::Change | Intent::Revoke => {
             Ok(Need::Nothing)
         }
     }
 }
 
-/// Adds this lease to the next manifest in its new mode. Returns the reason for that heartbeat.
-pub(crate) fn publish_downgrade(cx: &mut Context<'_>, id: LeaseId) -> Reason {
-    cx.server.writer.wanted.push(id);
-    // Like a grant, this publishes only the wanted leases. But it needs no longer registry entry.
-    Reason::Grant(Duration::ZERO)
+/// Queues this lease for the next manifest, and returns the reason for the heartbeat with it.
+pub(crate) fn prepare_downgrade_heartbeat(cx: &mut Context<'_>, id: LeaseId) -> Reason {
+    cx.server.publication.wanted.push(id);
+    Reason::Operation
 }

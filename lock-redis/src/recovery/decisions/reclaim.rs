@@ -3,9 +3,9 @@
 //!
 //! A *claim* is a lease on one key. They are sent to `reclaim.lua` in two stages:
 //!
-//! 1. [`own`]: held leases, minimum holds and unacknowledged releases. The quarantine waits for
-//!    these.
-//! 2. [`releases`]: recently acknowledged releases, so that a server with old data does not keep
+//! 1. [`plan_urgent`]: held leases, minimum holds and unacknowledged releases. The quarantine waits
+//!    for these.
+//! 2. [`plan_recent_releases`]: acknowledged releases, so that a server with old data does not keep
 //!    their keys locked. These can wait until the epoch is settled.
 
 use std::iter;
@@ -20,7 +20,7 @@ use super::{
 use crate::{
     error::has_moved,
     recovery::{
-        leases::{Claim, ClaimState, OwnClaim},
+        leases::{Claim, ClaimState, OwnClaim, ServerData},
         server::{Phase, Setup},
     },
     reply::{self, ReclaimReply},
@@ -40,7 +40,7 @@ pub(crate) struct Reclaims<T> {
 
 /// The scripts that reclaim this process's held leases. In a new epoch, they also include its
 /// minimum holds and unacknowledged releases.
-pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
+pub(super) fn plan_urgent(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     let shard = cx.shard();
     let epoch = &cx.server.epoch;
     let mut claims = cx.leases.claim_held(shard, cx.now);
@@ -48,15 +48,15 @@ pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
         // The epoch may be new only to this process, as when the server gets its first replica or
         // its settings change. The server has then lost no data.
         let has_kept_data = cx.server.has_settled_in(epoch.status.epoch_start);
-        let lost_at = if has_kept_data { None } else { Some(epoch.began()) };
-        claims.extend(cx.leases.claim_releasing(shard, cx.now, lost_at));
+        let data = if has_kept_data { ServerData::Kept } else { ServerData::LostAt(epoch.began()) };
+        claims.extend(cx.leases.claim_releasing(shard, cx.now, data));
     }
 
-    let scripts = whole_leases(&claims, per_script(cx)).map(|chunk| own_call(cx, chunk));
+    let scripts = whole_leases(&claims, per_script(cx)).map(|chunk| urgent_call(cx, chunk));
     Reclaims { calls: scripts.collect(), max_in_flight: MAX_SCRIPTS_IN_FLIGHT }
 }
 
-fn own_call(cx: &Context<'_>, chunk: &[OwnClaim]) -> Call<Vec<OwnClaim>> {
+fn urgent_call(cx: &Context<'_>, chunk: &[OwnClaim]) -> Call<Vec<OwnClaim>> {
     let claims = chunk.iter().map(|own| (&own.claim, own.state));
     (request(cx, claims), chunk.to_vec())
 }
@@ -74,22 +74,24 @@ fn whole_leases(mut rest: &[OwnClaim], size: usize) -> impl Iterator<Item = &[Ow
     })
 }
 
-/// Records the response to one script of [`own`].
-pub(crate) fn record_own(
+/// Records the response to one script of [`plan_urgent`].
+pub(crate) fn record_urgent(
     cx: &mut Context<'_>,
     claims: &[OwnClaim],
     response: Result<Value>,
 ) -> Result<()> {
-    let replies = parse_replies(response, claims.len())?;
-    if replies.is_empty() {
-        // The key has moved, and will be reclaimed on its new server.
-        return Ok(());
-    }
+    let Replies::Received(replies) = parse_replies(response, claims.len())? else { return Ok(()) };
 
     // A loss matters only if the holder has relied on the lease since the server may have lost it.
     for (own, reply) in claims.iter().zip(replies).filter(|(own, _)| own.state.was_used()) {
         // An error means that another lease has taken its place, or that it could not be stored.
-        check_reply(cx, own, reply.unwrap_or(ReclaimReply::Lost));
+        let reply = reply.unwrap_or(ReclaimReply::Lost);
+        if own.state.is_held() && reply == ReclaimReply::Lost {
+            record_rejection(cx, own);
+        } else {
+            notify_if_missed(cx, own, reply);
+            release_if_orphaned(cx, own);
+        }
     }
 
     if cx.is_current() {
@@ -99,35 +101,36 @@ pub(crate) fn record_own(
     Ok(())
 }
 
-/// Notifies the holder of a reclaimed lease if its key may have been granted to another.
-fn check_reply(cx: &mut Context<'_>, own: &OwnClaim, reply: ReclaimReply) {
-    let is_held = own.state.is_held();
-    if is_held && reply == ReclaimReply::Lost {
-        cx.leases.remove_lost(own.id);
-        cx.log(Log::ReclaimRejected { record: own.claim.record.clone() });
-        cx.notify(Notice::LeaseLost(own.id));
-        return;
-    }
+/// Removes a held lease that the server has refused to store again, and notifies its holder.
+fn record_rejection(cx: &mut Context<'_>, own: &OwnClaim) {
+    cx.leases.remove_lost(own.id);
+    cx.log(Log::ReclaimRejected { record: own.claim.record.clone() });
+    cx.notify(Notice::LeaseLost(own.id));
+}
 
-    // Another process may have held the key meanwhile. The lease stays in the table until it is
-    // released, since its holder may still be working.
+/// Notifies the holder if another process may have held the key meanwhile. The lease stays in the
+/// table until it is released, since its holder may still be working.
+fn notify_if_missed(cx: &mut Context<'_>, own: &OwnClaim, reply: ReclaimReply) {
+    // Here, `Lost` is the reply for a lease whose release has begun.
     let was_missed = matches!(reply, ReclaimReply::Lost | ReclaimReply::Late);
     if was_missed && cx.leases.mark_missed(own.id) {
         cx.log(Log::ReclaimWasLate);
         cx.notify(Notice::LeaseLost(own.id));
     }
+}
 
-    // A lease that was released during its reclaim must be released again. An expired one needs no
-    // release, and its id may be granted again.
-    let is_live = is_held && own.until > cx.now;
+/// Releases a lease again if it was released during its reclaim.
+fn release_if_orphaned(cx: &mut Context<'_>, own: &OwnClaim) {
+    // An expired lease needs no release, and its id may be granted again.
+    let is_live = own.state.is_held() && own.until > cx.now;
     if is_live && cx.leases.decide_orphan_release(own.id, cx.now) {
         cx.notify(Notice::ReleaseOrphan { id: own.id, record: own.claim.record.clone() });
     }
 }
 
 /// The scripts that reclaim recent releases, once per epoch. Each call carries its number of
-/// claims.
-pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
+/// claims. If there is nothing to send, this calls [`mark_complete`] at once.
+pub(crate) fn plan_recent_releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
     if !cx.is_current() || cx.server.epoch.phase() != Phase::Settled {
         return None;
     }
@@ -137,7 +140,7 @@ pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
     let settled_for = cx.now.since(cx.server.epoch.settled_at?);
     claims.retain(|claim| claim.age >= settled_for);
     if claims.is_empty() {
-        complete(cx);
+        mark_complete(cx);
         return None;
     }
 
@@ -153,7 +156,7 @@ pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
 }
 
 /// Records that the server has the latest releases.
-pub(crate) fn complete(cx: &mut Context<'_>) {
+pub(crate) fn mark_complete(cx: &mut Context<'_>) {
     if cx.is_current() {
         cx.server.epoch.advance(Phase::Complete);
     }
@@ -183,15 +186,19 @@ pub(super) fn request<'a>(
     Request::Script { op: Op::ReclaimLeases, keys, args }
 }
 
-/// Parses the results of `count` claims. Returns an empty list if their key has moved to another
-/// server.
-pub(crate) fn parse_replies(
-    response: Result<Value>,
-    count: usize,
-) -> Result<Vec<Result<ReclaimReply>>> {
+/// The response to one call of `reclaim.lua`.
+pub(crate) enum Replies {
+    /// One result for each claim.
+    Received(Vec<Result<ReclaimReply>>),
+    /// The key has moved to another server, and will be reclaimed there.
+    KeyMoved,
+}
+
+/// Parses the response to a call with `count` claims.
+pub(crate) fn parse_replies(response: Result<Value>, count: usize) -> Result<Replies> {
     match response {
-        Ok(value) => reply::reclaimed(&value, count),
-        Err(error) if has_moved(&error) => Ok(Vec::new()),
+        Ok(value) => reply::reclaimed(&value, count).map(Replies::Received),
+        Err(error) if has_moved(&error) => Ok(Replies::KeyMoved),
         Err(error) => Err(error),
     }
 }

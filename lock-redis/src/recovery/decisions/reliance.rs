@@ -4,11 +4,12 @@
 //!
 //! 1. This process is in the registry until the lease ends.
 //! 2. The manifest lists the lease in time, if it has to.
-//! 3. The server is confirmed to be still the primary.
+//! 3. The server is confirmed to be still the primary, and the lease has arrived within that
+//!    confirmation's *window*, the limited time for which it vouches for grants and renewals.
 //!
 //! `Session::make_reliable` establishes what is missing in an *attempt*: it sends a heartbeat if
-//! [`Reliance::heartbeat_reason`] has one, asks the majority if the primary is still unconfirmed,
-//! and calls [`Reliance::end_attempt`]. A second attempt may be needed to publish the manifest.
+//! [`Reliance::plan_heartbeat`] says so, asks the majority if the primary is still unconfirmed, and
+//! calls [`Reliance::end_attempt`]. A second attempt may be needed to publish the manifest.
 //!
 //! A write that counts is recorded as *contact* with the primary, from which this process measures
 //! when to give up its leases (`server/trust.rs`).
@@ -53,10 +54,7 @@ impl Purpose {
     /// or if the grant or renewal has not survived a change of epoch.
     pub(super) fn check(self, cx: &Context<'_>) -> Result<()> {
         match self {
-            // A replaced primary that keeps serving would miss the extension.
-            Self::Admission(Intent::Extend) if cx.now < cx.server.extends_from() => {
-                Err(RetryCause::TooEarly.error())
-            }
+            Self::Admission(Intent::Extend) => reject_early_extension(cx),
             // The next epoch may have rejected the lease while its caller was blocked.
             Self::Grant(id) if cx.leases.held(id).is_none() => Err(epoch_ended()),
             Self::Renewal => cx.ensure_current(),
@@ -72,19 +70,32 @@ impl Purpose {
     }
 }
 
-/// Leases that holders are about to rely on for `ttl`.
+/// Fails while a replaced primary may still be serving, since that would miss an extension.
+pub(super) fn reject_early_extension(cx: &Context<'_>) -> Result<()> {
+    let is_too_early = cx.server.extensions_wait_until().is_some_and(|until| cx.now < until);
+    if is_too_early { Err(RetryCause::TooEarly.error()) } else { Ok(()) }
+}
+
+/// A call that has granted or extended leases for `ttl`.
+#[derive(Clone, Copy)]
+struct Write {
+    sent: Timestamp,
+    ttl: Duration,
+}
+
+/// Leases that holders are about to rely on.
 pub(crate) struct Reliance {
     purpose: Purpose,
-    /// When the call that granted or extended the leases was sent.
-    write_time: Timestamp,
-    ttl: Duration,
+    /// `None` for an operation that is not sent yet.
+    write: Option<Write>,
     /// The leases to list in the manifest. Empty if this process writes none.
     ids: Vec<LeaseId>,
-    /// When this work began, which is when the response to that call had arrived.
+    /// When this work began, which is when the response to the write had arrived.
     start: Timestamp,
     /// Whether the manifest must name the leases before their holders get them.
     needs_manifest: bool,
-    is_last_attempt: bool,
+    /// Whether an attempt has been repeated, which happens only once.
+    has_repeated: bool,
 }
 
 impl Reliance {
@@ -97,83 +108,96 @@ impl Reliance {
         ids: Vec<LeaseId>,
     ) -> Result<Option<Self>> {
         if !cx.server.record_contact_if_covered(sent, ttl, cx.now) {
-            return Ok(Some(Self::begin(cx, purpose, sent, ttl, ids)));
+            return Ok(Some(Self::for_write(cx, purpose, Write { sent, ttl }, ids)));
         }
         purpose.check(cx).inspect_err(|_| purpose.fail(cx))?;
         Ok(None)
     }
 
-    /// Only confirms the primary, for an operation that is not sent yet. There is no lease, and no
-    /// write that could count as contact.
-    pub(super) fn for_admission(cx: &mut Context<'_>, intent: Intent) -> Self {
-        let no_write = Timestamp::ORIGIN;
-        Self::begin(cx, Purpose::Admission(intent), no_write, Duration::ZERO, Vec::new())
+    /// Only confirms the primary, for an operation that is not sent yet.
+    pub(super) const fn for_admission(cx: &Context<'_>, intent: Intent) -> Self {
+        Self {
+            purpose: Purpose::Admission(intent),
+            write: None,
+            ids: Vec::new(),
+            start: cx.now,
+            needs_manifest: false,
+            has_repeated: false,
+        }
     }
 
-    fn begin(
+    fn for_write(
         cx: &mut Context<'_>,
         purpose: Purpose,
-        write_time: Timestamp,
-        ttl: Duration,
+        write: Write,
         mut ids: Vec<LeaseId>,
     ) -> Self {
         if let Purpose::Grant(id) = purpose {
             // The caller gets the lease only when an attempt succeeds.
-            cx.leases.set_received(id, None);
+            cx.leases.withhold(id);
         }
         if !cx.server.settings.publishes_manifest {
             ids.clear();
         }
 
         // The heartbeat of an earlier round can already publish these leases.
-        cx.server.writer.wanted.extend(&ids);
-        let needs_manifest = cx.server.needs_heartbeat_first(cx.now, ttl);
+        cx.server.publication.wanted.extend(&ids);
+        let needs_manifest = cx.server.needs_heartbeat_first(cx.now, write.ttl);
         Self {
             purpose,
-            write_time,
-            ttl,
+            write: Some(write),
             ids,
             start: cx.now,
             needs_manifest,
-            is_last_attempt: false,
+            has_repeated: false,
         }
     }
 
-    /// The reason for the heartbeat that these leases need. `None` if earlier rounds have done what
-    /// is needed.
-    pub(crate) fn heartbeat_reason(&self, cx: &mut Context<'_>) -> Option<Reason> {
-        // A renewal's response may be read after the process has released everything and left the
-        // registry, which resets its longest TTL. It must not register again for that renewal.
-        let has_signed_off = matches!(self.purpose, Purpose::Renewal)
-            && cx.leases.longest_ttl_ever().is_zero()
-            && !cx.has_leases();
-        let lacks_entry = !has_signed_off && !cx.server.is_registered(self.start + self.ttl);
+    /// Queues the leases for a heartbeat, and returns its reason. `None` if no heartbeat would
+    /// help, as when earlier rounds have done what is needed.
+    pub(crate) fn plan_heartbeat(&self, cx: &mut Context<'_>) -> Option<Reason> {
+        let has_signed_off = self.is_renewal_after_sign_off(cx);
+        let needed_until = self.write.map_or(self.start, |write| self.start + write.ttl);
+        let lacks_entry = !has_signed_off && !cx.server.is_registered(needed_until);
 
-        // The last test has a side effect, so it must run only if nothing else needs a heartbeat.
-        if !lacks_entry && !self.lacks_manifest(cx) && !self.needs_replica_confirmation(cx) {
-            return None;
+        if !lacks_entry && !self.lacks_manifest(cx) {
+            // A heartbeat could only get the replicas to confirm the primary.
+            if !cx.server.settings.setup.lets_replicas_confirm() {
+                return None;
+            }
+            let is_confirmed = self.record_contact_if_confirmed(cx);
+            let has_just_tried = cx.server.last_heartbeat.sent >= self.start;
+            if is_confirmed || has_just_tried {
+                return None;
+            }
         }
 
         // Add the leases again, since a failed heartbeat may have taken them off the list.
-        cx.server.writer.wanted.extend(&self.ids);
-        Some(Reason::Grant(if has_signed_off { Duration::ZERO } else { self.ttl }))
+        cx.server.publication.wanted.extend(&self.ids);
+        Some(match self.write {
+            Some(write) if !has_signed_off => Reason::Grant(write.ttl),
+            _ => Reason::Operation,
+        })
     }
 
-    /// Whether to send a heartbeat just so that the replicas can confirm the primary. If it is
-    /// confirmed already, the write is recorded as contact.
-    fn needs_replica_confirmation(&self, cx: &mut Context<'_>) -> bool {
-        if !cx.server.settings.setup.lets_replicas_confirm() {
-            return false;
-        }
-        let is_confirmed = self.record_contact_if_confirmed(cx);
-        let has_just_tried = cx.server.last_heartbeat.sent >= self.start;
-        !is_confirmed && !has_just_tried
+    /// A renewal's response may be read after the process has released everything and left the
+    /// registry. It must not register again for that renewal.
+    fn is_renewal_after_sign_off(&self, cx: &Context<'_>) -> bool {
+        matches!(self.purpose, Purpose::Renewal)
+            && !cx.leases.demand.has_used_lock()
+            && !cx.has_leases()
     }
 
     /// Returns whether the primary is confirmed for these leases. If so, their write is recorded as
     /// contact with it.
     fn record_contact_if_confirmed(&self, cx: &mut Context<'_>) -> bool {
-        cx.server.is_in_window(self.start) && cx.server.try_record_contact(self.write_time, cx.now)
+        if !cx.server.is_in_window(self.start) {
+            return false;
+        }
+        match self.write {
+            Some(write) => cx.server.try_record_contact(write.sent, cx.now),
+            None => cx.server.response_counts(cx.now),
+        }
     }
 
     /// Whether the primary is confirmed, but too long before the leases arrived. On slow servers,
@@ -197,21 +221,22 @@ impl Reliance {
 
     /// Ends the attempt. Fails if the primary is not confirmed.
     pub(crate) fn end_attempt(&mut self, cx: &mut Context<'_>) -> Result<Attempt> {
-        cx.server.is_unconfirmed = !self.record_contact_if_confirmed(cx);
-        if cx.server.is_unconfirmed {
+        let is_confirmed = self.record_contact_if_confirmed(cx);
+        cx.server.last_confirmation_failed = !is_confirmed;
+        if !is_confirmed {
             self.fail(cx);
             return Err(unconfirmed(cx.server.settings.setup));
         }
 
         // A grant is published only once it is confirmed, which may have happened in this attempt.
-        if !self.is_last_attempt && self.lacks_manifest(cx) {
-            self.is_last_attempt = true;
-            cx.server.writer.wanted.extend(&self.ids);
+        if !self.has_repeated && self.lacks_manifest(cx) {
+            self.has_repeated = true;
+            cx.server.publication.wanted.extend(&self.ids);
             return Ok(Attempt::MustRepeat);
         }
 
         if let Purpose::Grant(id) = self.purpose {
-            cx.leases.set_received(id, Some(cx.now));
+            cx.leases.mark_received(id, cx.now);
         }
         self.purpose.check(cx).inspect_err(|_| self.fail(cx))?;
         Ok(Attempt::Succeeded)

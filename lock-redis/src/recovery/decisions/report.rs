@@ -1,7 +1,8 @@
 //! Selects the steps of a *report*, which brings a server up to date with this process's leases.
 //!
 //! Usually that is a single heartbeat. If the server may lack leases, the steps are these, and each
-//! is skipped if it has nothing to do, except the last:
+//! is skipped if it has nothing to do, except the last. Revocations are read only after an
+//! announcement, whose response shows whether there are any:
 //!
 //! ```text
 //! Announcement ──> Revocations ──> Leases ──> Settlement
@@ -13,16 +14,10 @@ use super::{
     context::{Call, Context, Request},
     copying, heartbeat,
     heartbeat_payload::{Heartbeat, Reason},
-    notice::Log,
+    quarantine_log::warn_of_awaited,
     reclaim::{self, Reclaims},
 };
-use crate::{
-    recovery::{
-        leases::OwnClaim,
-        server::{Phase, QuarantineState},
-    },
-    timing::RENEWAL_PAUSE,
-};
+use crate::recovery::{leases::OwnClaim, server::Phase};
 
 /// The next step of a report, ready to be sent. The [`Reason`] is that of its last heartbeat.
 pub(crate) enum ReportStep {
@@ -42,7 +37,7 @@ pub(crate) enum ReportStep {
 pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportStep> {
     cx.ensure_current()?;
     // Even in a settled epoch, a lease that has moved here with its slot must be reclaimed.
-    let knows_all = cx.server.epoch.is_settled() && !cx.leases.recheck_unreclaimed(cx.shard());
+    let knows_all = cx.server.epoch.is_settled() && !cx.leases.needs_reclaim(cx.shard());
     if knows_all {
         return Ok(ReportStep::Heartbeat(heartbeat::prepare(cx, reason)));
     }
@@ -51,58 +46,40 @@ pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportStep> 
     if must_announce {
         return Ok(ReportStep::Announcement(heartbeat::prepare(cx, Reason::Announce), reason));
     }
-    Ok(leases(cx, reason))
+    Ok(after_revocations(cx, reason))
 }
 
 /// The step after the announcement: the revocations, if some are unread.
-pub(crate) fn revocations(cx: &mut Context<'_>, reason: Reason) -> ReportStep {
+pub(crate) fn after_announcement(cx: &mut Context<'_>, reason: Reason) -> ReportStep {
     if cx.server.revoked.has_unread() {
         return ReportStep::Revocations(copying::request(cx, &[]), reason);
     }
-    leases(cx, reason)
+    after_revocations(cx, reason)
 }
 
 /// The step after the revocations: the leases, if there are any to reclaim.
-pub(crate) fn leases(cx: &mut Context<'_>, reason: Reason) -> ReportStep {
-    let reclaims = reclaim::own(cx);
+pub(crate) fn after_revocations(cx: &mut Context<'_>, reason: Reason) -> ReportStep {
+    let reclaims = reclaim::plan_urgent(cx);
     if reclaims.calls.is_empty() {
-        settlement(cx, reason)
+        after_leases(cx, reason)
     } else {
         ReportStep::Leases(reclaims, reason)
     }
 }
 
 /// The last step: the heartbeat that declares all leases reclaimed.
-pub(crate) fn settlement(cx: &mut Context<'_>, reason: Reason) -> ReportStep {
+pub(crate) fn after_leases(cx: &mut Context<'_>, reason: Reason) -> ReportStep {
     ReportStep::Settlement(heartbeat::prepare(cx, reason))
 }
 
 /// Records that the server knows all leases of this process. Returns a request for missing pieces
 /// of other manifests, which is urgent: if the server restarts again, this process may be the only
 /// one that can restore them.
-pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
+pub(crate) fn record_settled(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
     cx.server.epoch.advance(Phase::Settled);
     cx.server.epoch.settled_at.get_or_insert(cx.now);
     cx.server.settled_epoch_start = cx.server.epoch.status.epoch_start;
 
     warn_of_awaited(cx);
     copying::request_missing(cx)
-}
-
-/// Warns once per epoch, as soon as only absent processes keep it closed.
-pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
-    let epoch = &mut cx.server.epoch;
-    let status = &epoch.status;
-    let left = status.left();
-
-    let is_past_earliest_end = status.earliest_end <= status.sent;
-    let is_prolonged =
-        status.quarantine_state() == QuarantineState::AwaitsProcesses && is_past_earliest_end;
-    let ends_soon = left <= RENEWAL_PAUSE;
-    if is_prolonged && !ends_soon && !epoch.has_logged_awaited {
-        epoch.has_logged_awaited = true;
-        let awaited_count = status.awaited;
-        let awaited_sample = status.awaited_sample.clone();
-        cx.log(Log::QuarantineProlonged { left, awaited_count, awaited_sample });
-    }
 }

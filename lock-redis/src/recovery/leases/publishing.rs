@@ -4,11 +4,15 @@
 //! process is absent after a restart. A *whole* manifest is drafted from all leases, and not just
 //! from those that callers wait for. The heartbeats report their progress here, which updates each
 //! lease's `Coverage`. The manifest timer asks [`Leases::manifest_gap`] whether a write is due.
+//!
+//! A [`Listing`] is one lease as a manifest has it.
+
+use std::collections::BTreeMap;
 
 use leasehold::{LeaseId, Timestamp};
 
 use super::{
-    coverage::{Listing, Protected},
+    coverage::{Listing, WholeManifest},
     lease::Lease,
     table::Leases,
 };
@@ -25,6 +29,46 @@ pub(crate) enum ManifestGap {
     Change,
 }
 
+/// The shards whose stored manifest may be wrong although no held lease has changed, as when it
+/// lists a released one.
+#[derive(Debug, Default)]
+pub(super) struct StaleManifests(BTreeMap<usize, Rewrite>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rewrite {
+    Due,
+    InFlight,
+}
+
+impl StaleManifests {
+    pub(super) fn mark(&mut self, shard: usize) {
+        self.0.insert(shard, Rewrite::Due);
+    }
+
+    fn begin_rewrite(&mut self, shard: usize) {
+        self.0.entry(shard).and_modify(|rewrite| *rewrite = Rewrite::InFlight);
+    }
+
+    /// A manifest that was marked again during its rewrite stays stale.
+    fn finish_rewrite(&mut self, shard: usize) {
+        if self.0.get(&shard) == Some(&Rewrite::InFlight) {
+            self.0.remove(&shard);
+        }
+    }
+
+    fn contains(&self, shard: usize) -> bool {
+        self.0.contains_key(&shard)
+    }
+}
+
+/// The leases that can no longer count on the replicas' registry entry.
+#[derive(Clone, Copy)]
+pub(crate) enum Affected {
+    AllLeases,
+    /// This includes those that their holders have not received yet.
+    ReceivedSince(Timestamp),
+}
+
 impl Leases {
     /// Begins a whole manifest for this server. Returns the leases that belong in it.
     pub(crate) fn begin_manifest(
@@ -32,23 +76,19 @@ impl Leases {
         shard: usize,
         now: Timestamp,
     ) -> impl Iterator<Item = (&LeaseId, &mut Lease)> {
-        // An outdated manifest counts as such until `finish_manifest`.
-        if self.outdated.remove(&shard) {
-            self.correcting.insert(shard);
-        }
-
-        self.all.iter_mut().filter(move |(_, lease)| lease.needs_manifest(shard, now))
+        self.stale_manifests.begin_rewrite(shard);
+        self.all.iter_mut().filter(move |(_, lease)| lease.is_due_to_be_listed(shard, now))
     }
 
     /// Forces a rewrite of this server's manifest, although no lease has changed.
     pub(crate) fn outdate_manifest(&mut self, shard: usize) {
-        self.has_changed = true;
-        self.outdated.insert(shard);
+        self.must_wake_timers = true;
+        self.stale_manifests.mark(shard);
     }
 
     /// Records that the server has stored the manifest of [`begin_manifest`](Self::begin_manifest).
     pub(crate) fn finish_manifest(&mut self, shard: usize) {
-        self.correcting.remove(&shard);
+        self.stale_manifests.finish_rewrite(shard);
     }
 
     /// Records that the server has stored a manifest with these listings between `sent` and `now`.
@@ -58,7 +98,7 @@ impl Leases {
         sent: Timestamp,
         now: Timestamp,
     ) {
-        self.has_changed = true;
+        self.must_wake_timers = true;
         for listing in listings {
             if let Some(lease) = self.unchanged_lease(listing) {
                 lease.coverage.record_published(listing.until, sent, now);
@@ -67,9 +107,9 @@ impl Leases {
     }
 
     /// Records that the replicas of this server have received a heartbeat.
-    pub(crate) fn record_replicated(&mut self, shard: usize, protected: &Protected) {
-        self.has_changed = true;
-        for listing in &protected.listings {
+    pub(crate) fn record_replicated(&mut self, shard: usize, manifest: &WholeManifest) {
+        self.must_wake_timers = true;
+        for listing in &manifest.listings {
             if let Some(lease) = self.unchanged_lease(listing) {
                 lease.coverage.replicated_until = listing.until;
             }
@@ -77,7 +117,7 @@ impl Leases {
 
         for lease in self.on_shard_mut(shard) {
             let entry_until = &mut lease.coverage.replicated_entry_until;
-            *entry_until = protected.entry_until.max(*entry_until);
+            *entry_until = manifest.entry_until.max(*entry_until);
         }
     }
 
@@ -89,47 +129,41 @@ impl Leases {
     /// Stops counting on this process's registry entry on the replicas beyond `limit`, because a
     /// shorter one may replace it.
     pub(crate) fn limit_replicated_entry(&mut self, shard: usize, limit: Timestamp) {
-        self.limit_replicated_entry_where(shard, limit, |_| true);
+        for lease in self.on_shard_mut(shard) {
+            let entry_until = &mut lease.coverage.replicated_entry_until;
+            *entry_until = limit.min(*entry_until);
+        }
     }
 
-    /// Records that no replicated entry covers the leases that were received from `since` on.
-    pub(crate) fn forget_replicated_entry(&mut self, shard: usize, since: Timestamp) {
-        // Wake the timer that gives up leases, which sleeps while all are covered.
-        self.has_changed = true;
-        // A lease that its holder has not received yet counts as recent.
-        let is_recent = |lease: &Lease| lease.received.is_none_or(|received| received >= since);
-        self.limit_replicated_entry_where(shard, Timestamp::ORIGIN, is_recent);
-    }
-
-    fn limit_replicated_entry_where(
-        &mut self,
-        shard: usize,
-        limit: Timestamp,
-        is_affected: impl Fn(&Lease) -> bool,
-    ) {
-        for lease in self.on_shard_mut(shard).filter(|lease| is_affected(lease)) {
-            lease.coverage.replicated_entry_until =
-                lease.coverage.replicated_entry_until.min(limit);
+    /// Records that no replicated entry covers these leases.
+    pub(crate) fn forget_replicated_entry(&mut self, shard: usize, affected: Affected) {
+        self.must_wake_timers = true;
+        for lease in self.on_shard_mut(shard) {
+            let is_affected = match affected {
+                Affected::AllLeases => true,
+                Affected::ReceivedSince(since) => lease.received_at.is_none_or(|at| at >= since),
+            };
+            if is_affected {
+                lease.coverage.forget_replicated_entry();
+            }
         }
     }
 
     /// Whether a stored manifest covers each of these leases to its end, if it needs one.
     pub(crate) fn are_published(&self, ids: &[LeaseId]) -> bool {
-        ids.iter().filter_map(|id| self.held(*id)).all(Lease::is_published)
+        !ids.iter().filter_map(|id| self.held(*id)).any(Lease::lacks_stored_listing)
     }
 
     /// Whether a manifest may still list this lease as exclusive, without its latest change.
     pub(crate) fn may_be_published_as_exclusive(&self, id: LeaseId) -> bool {
         self.held(id).is_some_and(|lease| {
             // A manifest that is not corrected yet may name an earlier grant of the same id.
-            let may_be_listed = lease.coverage.was_sent || self.needs_correction(lease.shard);
-            may_be_listed && !lease.is_published() && lease.args.request.mode().is_exclusive()
+            let may_be_listed =
+                lease.coverage.is_listed || self.stale_manifests.contains(lease.shard);
+            may_be_listed
+                && lease.lacks_stored_listing()
+                && lease.args.request.mode().is_exclusive()
         })
-    }
-
-    /// Whether this server's stored manifest may be outdated, although no held lease has changed.
-    fn needs_correction(&self, shard: usize) -> bool {
-        self.outdated.contains(&shard) || self.correcting.contains(&shard)
     }
 
     /// The most urgent way in which this server's manifest is out of date.
@@ -137,17 +171,17 @@ impl Leases {
         &self,
         shard: usize,
         now: Timestamp,
-        has_replicas: bool,
+        may_fail_over: bool,
     ) -> ManifestGap {
-        if self.needs_correction(shard) {
+        if self.stale_manifests.contains(shard) {
             return ManifestGap::Change;
         }
 
         let mut most_urgent = ManifestGap::Nothing;
         for lease in self.all.values().filter(|lease| lease.is_live(shard, now)) {
-            let mut gap = if !lease.is_published() {
+            let mut gap = if lease.lacks_stored_listing() {
                 ManifestGap::Change
-            } else if has_replicas && lease.until > lease.coverage.on_replicas() {
+            } else if may_fail_over && lease.until > lease.coverage.on_replicas() {
                 ManifestGap::Replication
             } else {
                 ManifestGap::Nothing

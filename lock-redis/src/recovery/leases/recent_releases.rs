@@ -40,8 +40,8 @@ struct KeyRelease {
     permits: u32,
     /// When the lease began.
     since: Timestamp,
-    /// See [`Lease::first_grant_arrived`].
-    first_grant_arrived: Option<Timestamp>,
+    /// When the server must have been the confirmed primary for the grant to count, if at all.
+    needs_confirmation_at: Option<Timestamp>,
     /// Until when the key stays locked despite the release.
     min_hold_ends: Timestamp,
     /// When the lease would have ended without the release.
@@ -49,8 +49,9 @@ struct KeyRelease {
 }
 
 impl RecentReleases {
-    /// Adds the release of these keys of a lease, which keeps them for `min_hold`.
-    pub(super) fn push(&mut self, lease: &Lease, keys: KeySet, min_hold: Duration) {
+    /// Adds the release of these keys of a lease, which stay locked for `honored_hold`. That is
+    /// the lease's minimum hold, or zero if the lease was abandoned.
+    pub(super) fn push(&mut self, lease: &Lease, keys: KeySet, honored_hold: Duration) {
         if self.releases.len() >= 2 * MAX_RELEASES {
             // No clock is read on this path: the time of the grant is recent enough.
             self.compact(lease.since);
@@ -67,8 +68,8 @@ impl RecentReleases {
                 mode,
                 permits,
                 since: lease.since,
-                first_grant_arrived: lease.first_grant_arrived,
-                min_hold_ends: lease.since + min_hold,
+                needs_confirmation_at: lease.needs_confirmation_at,
+                min_hold_ends: lease.since + honored_hold,
                 until: lease.until.max(lease.since + lease.min_hold()),
             });
         }
@@ -95,7 +96,8 @@ impl RecentReleases {
     /// Forgets the releases of leases that this server has first granted after `confirmed_until`.
     pub(super) fn forget_unconfirmed(&mut self, shard: usize, confirmed_until: Timestamp) {
         self.releases.retain(|release| {
-            let is_unconfirmed = release.first_grant_arrived > Some(confirmed_until);
+            let is_unconfirmed =
+                release.needs_confirmation_at.is_some_and(|at| at > confirmed_until);
             release.shard != shard || !is_unconfirmed
         });
     }
@@ -160,9 +162,12 @@ fn append(text: &mut String, part: &str) -> Range<usize> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold::FencingToken;
+    use leasehold::{FencingToken, Limit};
 
-    use super::{super::lease::tests::lease, *};
+    use super::{
+        super::lease::{Share, tests::lease},
+        *,
+    };
 
     fn claims(lease: &Lease) -> impl Iterator<Item = Claim> {
         lease.claims(lease.keys, Timestamp::ORIGIN, Timestamp::ORIGIN)
@@ -176,7 +181,8 @@ mod tests {
     fn compaction_keeps_other_keys_and_all_shared_releases() {
         let mut recent = RecentReleases::default();
         let both = lease(&["a", "busy"], 1);
-        let read = |token| Lease { permits: Some(1), ..lease(&["read"], token) };
+        let shared = Share { mode: Mode::Shared { limit: Limit::UNLIMITED }, permits: 1 };
+        let read = |token| Lease { narrowed_to: Some(shared), ..lease(&["read"], token) };
         let reads = [read(2), read(3)];
         let mut busy = lease(&["busy"], 4);
 

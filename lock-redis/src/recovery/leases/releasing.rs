@@ -22,7 +22,7 @@ use crate::{
 
 /// The decisions about a release that are made before it is sent.
 #[derive(Debug, Default)]
-pub(crate) struct Releasing {
+pub(crate) struct ReleasePlan {
     /// Whether to update the manifest with the release, because this was its last lease and the
     /// process may exit next.
     pub(crate) empties_manifest: bool,
@@ -39,7 +39,8 @@ pub(crate) struct ReleaseContext {
     pub(crate) was_reclaimed: bool,
     /// Whether the server lacked the lease for a while, so that it counts as lost.
     pub(crate) was_missed: bool,
-    /// Whether the lease was gone before its expiry, which only a release can cause.
+    /// Whether an earlier try of this release must have succeeded: this is the first response, the
+    /// lease was gone before its expiry, and the server can't have lost it.
     pub(crate) is_early: bool,
 }
 
@@ -50,29 +51,31 @@ impl Leases {
         id: LeaseId,
         key: &LockKey,
         now: Timestamp,
-    ) -> Releasing {
-        self.has_changed = true;
-        let Some(lease) = self.all.get_mut(&id) else { return Releasing::default() };
+    ) -> ReleasePlan {
+        self.must_wake_timers = true;
+        let Some(lease) = self.all.get_mut(&id) else { return ReleasePlan::default() };
         let shard = lease.shard;
-        let key = lease.key_set_of(key);
-        let was_listed = lease.is_held() && lease.coverage.was_sent;
+        let released_keys = lease.key_set_of(key);
+        let leaves_manifest = lease.is_held() && lease.coverage.is_listed;
         // On a retry, the key is no longer among the held ones.
-        if lease.keys.overlaps(key) {
-            lease.mark_as_releasing(key, now);
+        if lease.keys.overlaps(released_keys) {
+            lease.mark_as_releasing(released_keys, now);
+            lease.may_delete &= lease.can_do_without_record(now);
         }
 
         let holds_no_key = matches!(lease.state, LeaseState::Releasing(_));
-        let may_delete = !key.is_empty() && lease.may_delete && holds_no_key;
+        let is_own_key = !released_keys.is_empty();
+        let may_delete = is_own_key && lease.may_delete && holds_no_key;
         let deletes =
             may_delete.then(|| AsGranted { args: Arc::clone(&lease.args), token: lease.token });
 
-        if was_listed {
-            self.outdated.insert(shard);
+        if leaves_manifest {
+            self.stale_manifests.mark(shard);
         }
 
-        let is_listed = |lease: &Lease| lease.shard == shard && lease.coverage.was_sent;
-        let empties_manifest = was_listed && !self.all_held().any(is_listed);
-        Releasing { empties_manifest, deletes, is_tracked: true }
+        let is_in_same_manifest = |other: &Lease| other.shard == shard && other.coverage.is_listed;
+        let empties_manifest = leaves_manifest && !self.all_held().any(is_in_same_manifest);
+        ReleasePlan { empties_manifest, deletes, is_tracked: true }
     }
 
     /// Records that the release of one key was acknowledged. `now` is lazy, since few responses
@@ -86,7 +89,7 @@ impl Leases {
     ) -> ReleaseContext {
         let Entry::Occupied(mut row) = self.all.entry(id) else { return ReleaseContext::default() };
         let lease = row.get_mut();
-        let key = lease.key_set_of(key);
+        let released_keys = lease.key_set_of(key);
         let is_gone_before_expiry = match reply {
             ReleaseReply::UnknownId { at } => lease.would_last(now(), at),
             _ => false,
@@ -94,14 +97,14 @@ impl Leases {
         let Some(release) = lease.state.release_mut() else { return ReleaseContext::default() };
 
         // A retry can acknowledge the same key again.
-        let is_first_response = release.pending.overlaps(key);
+        let is_first_response = release.pending.overlaps(released_keys);
         let context = ReleaseContext {
-            was_reclaimed: is_first_response && release.was_reclaimed,
+            was_reclaimed: is_first_response && release.may_have_applied_by_reclaim,
             was_missed: lease.loss == Some(Loss::Missed),
-            is_early: is_first_response && is_gone_before_expiry && !release.may_be_lost,
+            is_early: is_first_response && is_gone_before_expiry && !release.lease_may_be_lost,
         };
 
-        release.pending = release.pending.without(key);
+        release.pending = release.pending.without(released_keys);
         let was_last_pending = is_first_response && release.pending.is_empty();
         if !was_last_pending {
             return context;
@@ -127,7 +130,7 @@ impl Leases {
 
     /// Ends a lease that no caller has received, with its minimum hold.
     pub(crate) fn abandon(&mut self, id: LeaseId) {
-        if let Some(lease) = self.remove(id) {
+        if let Some(lease) = self.remove_unless_set_aside(id) {
             let released = lease.state.release().map_or(KeySet::EMPTY, |release| release.keys);
             self.recent_releases.push(&lease, lease.keys.union(released), Duration::ZERO);
         }
@@ -140,9 +143,10 @@ impl Lease {
     pub(super) fn keep_only_min_hold(&mut self) {
         let keys = self.keys;
         self.mark_as_releasing(keys, self.until);
+        self.may_delete = false;
         if let Some(release) = self.state.release_mut() {
             release.pending = release.pending.without(keys);
-            release.is_stored = self.storage == Storage::Stored;
+            release.is_known_to_epoch = self.storage == Storage::Stored;
         }
     }
 
@@ -153,9 +157,9 @@ impl Lease {
             pending: KeySet::EMPTY,
             began: now,
             began_on_shard: self.shard,
-            is_stored: false,
-            was_reclaimed: false,
-            may_be_lost: false,
+            is_known_to_epoch: false,
+            may_have_applied_by_reclaim: false,
+            lease_may_be_lost: false,
         });
 
         release.keys = release.keys.union(keys);
@@ -168,14 +172,15 @@ impl Lease {
         } else {
             LeaseState::PartlyReleased(release)
         };
+    }
 
-        // A retried release that finds no record can report success only until the lease's expiry.
+    /// Whether nothing needs the record on the server to remember a release that begins `now`.
+    fn can_do_without_record(&self, now: Timestamp) -> bool {
+        // If the response is lost, the retry finds no record. That proves success only before the
+        // lease's expiry, so enough time must be left.
         let has_time_to_retry = now + self.ttl / 2 < self.until;
-        // The record of a published lease must remember its release, or other processes could
-        // reclaim the lease.
-        if self.coverage.was_sent || !has_time_to_retry {
-            self.may_delete = false;
-        }
+        // Other processes could reclaim a lease from its manifest, unless the record forbids that.
+        has_time_to_retry && !self.coverage.is_listed
     }
 
     /// Whether the lease would still be live without its release, both at the local time `now` and

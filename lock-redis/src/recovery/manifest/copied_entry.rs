@@ -4,18 +4,18 @@
 //! arrive separately, so the copy keeps the last head whose pieces it has until it also has those
 //! of the new one.
 
-use std::{mem, ops::RangeInclusive};
+use std::ops::RangeInclusive;
 
 use leasehold::Timestamp;
 
-use super::{pieces::Pieces, text::Manifest};
+use super::{pieces::Pieces, text::Head};
 
 #[derive(Debug, Default)]
 pub(super) struct CopiedEntry {
     /// Until when the process may hold leases.
     pub(super) until: Timestamp,
-    /// The latest head as the server sent it, which is empty if the process has no manifest.
-    pub(super) head: String,
+    /// The latest head as the server sent it. `None` if the process has no manifest.
+    pub(super) head: Option<String>,
     /// The head to use until all pieces of the latest one have arrived.
     previous_head: Option<String>,
     pub(super) pieces: Pieces,
@@ -23,55 +23,56 @@ pub(super) struct CopiedEntry {
     pub(super) published: Option<Timestamp>,
 }
 
-/// The number that orders a process's heads. `None`, which is less than any number, if there is no
-/// valid head.
+/// The number that orders a process's heads. `None` for a head in an unknown format.
 pub(super) fn head_number(head: &str) -> Option<u64> {
-    Some(Manifest::read(head)?.number)
+    Some(Head::read(head)?.written_local)
 }
 
 /// The numbers of the pieces that a head names, if it has such a range.
 pub(super) fn piece_numbers(head: &str) -> Option<RangeInclusive<u64>> {
-    Manifest::read(head)?.pieces
+    Head::read(head)?.piece_numbers()
 }
 
 impl CopiedEntry {
     /// Adopts this head if it is later than the known one, and drops what is outdated.
-    pub(super) fn add_head(&mut self, head: String) {
-        if head_number(&head) > head_number(&self.head) {
+    pub(super) fn add_head(&mut self, head: Option<String>) {
+        let known = self.head.as_deref().and_then(head_number);
+        let offered = head.as_deref().and_then(head_number);
+        if offered.is_some_and(|offered| known.is_none_or(|known| offered > known)) {
             self.set_head(head);
         }
         self.prune();
     }
 
-    /// Replaces the head. The old one becomes the fallback if this copy has all its pieces.
-    pub(super) fn set_head(&mut self, head: String) {
-        let previous = mem::replace(&mut self.head, head);
-        if self.has_pieces_of(&previous) {
-            self.previous_head = if previous.is_empty() { None } else { Some(previous) };
+    /// Replaces the head. The old one becomes the fallback if it is complete.
+    pub(super) fn set_head(&mut self, head: Option<String>) {
+        if self.is_complete() {
+            self.previous_head = self.head.take();
         }
+        self.head = head;
     }
 
-    fn has_pieces_of(&self, head: &str) -> bool {
-        piece_numbers(head).is_none_or(|numbers| self.pieces.has_all(&numbers))
+    /// The pieces that the latest head names, if any.
+    fn needed_pieces(&self) -> Option<RangeInclusive<u64>> {
+        piece_numbers(self.head.as_deref()?)
     }
 
-    /// Whether this copy has all pieces of the latest head.
+    /// Whether no piece of the latest head is missing.
     pub(super) fn is_complete(&self) -> bool {
-        self.has_pieces_of(&self.head)
+        self.needed_pieces().is_none_or(|numbers| self.pieces.has_all(&numbers))
     }
 
-    /// Whether pieces of the latest head are missing, and there is no earlier head to use.
-    pub(super) fn lacks_usable_head(&self) -> bool {
-        self.previous_head.is_none() && !self.is_complete()
+    /// Whether pieces of the latest head are missing, and no earlier head is kept.
+    pub(super) fn is_incomplete_without_fallback(&self) -> bool {
+        !self.is_complete() && self.previous_head.is_none()
     }
 
-    /// The head to upload to a server that has lost the registry. That is the previous one while
-    /// the latest is incomplete, since [`prune`](Self::prune) drops it afterwards.
-    pub(super) fn usable_head(&self) -> &str {
-        match &self.previous_head {
-            Some(previous) if self.has_pieces_of(previous) => previous,
-            _ => &self.head,
-        }
+    /// The head to upload to a server that has lost the registry: the fallback while that is kept
+    /// and still has its pieces, and otherwise the latest one, even if it is incomplete.
+    pub(super) fn head_to_upload(&self) -> Option<&str> {
+        let has_pieces =
+            |head: &&str| piece_numbers(head).is_none_or(|numbers| self.pieces.has_all(&numbers));
+        self.previous_head.as_deref().filter(has_pieces).or(self.head.as_deref())
     }
 
     /// Drops outdated pieces and the previous head, once the latest head is complete.
@@ -79,22 +80,19 @@ impl CopiedEntry {
         if !self.is_complete() {
             return;
         }
-
-        // A head that names no pieces needs none of them.
-        let first_needed = piece_numbers(&self.head).map(|numbers| *numbers.start());
-        while first_needed.is_none_or(|needed| self.pieces.first_number() < needed) {
-            if self.pieces.pop_first().is_none() {
-                break;
-            }
+        match self.needed_pieces() {
+            Some(numbers) => self.pieces.drop_before(*numbers.start()),
+            None => self.pieces.drop_all(),
         }
         self.previous_head = None;
     }
 
-    /// The number of the piece after which reading continues. That is 0, before the first piece, if
-    /// the head names pieces that come before those of this copy.
-    pub(super) fn last_piece(&self) -> u64 {
-        let lacks_start = piece_numbers(&self.head)
+    /// The number of the piece after which reading continues. `None` if it must start again,
+    /// because the head names pieces that come before those of this copy.
+    pub(super) fn resume_after(&self) -> Option<u64> {
+        let lacks_start = self
+            .needed_pieces()
             .is_some_and(|numbers| *numbers.start() < self.pieces.first_number());
-        if lacks_start { 0 } else { self.pieces.last_number() }
+        (!lacks_start).then(|| self.pieces.last_number())
     }
 }

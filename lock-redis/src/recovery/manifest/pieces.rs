@@ -48,6 +48,18 @@ impl Pieces {
         self.texts.push_back(text);
     }
 
+    /// Drops the pieces before the one with this number.
+    pub(crate) fn drop_before(&mut self, number: u64) {
+        while self.first_number() < number && !self.texts.is_empty() {
+            self.pop_first();
+        }
+    }
+
+    /// Drops all pieces. The numbering continues.
+    pub(crate) fn drop_all(&mut self) {
+        self.drop_before(self.last_number() + 1);
+    }
+
     pub(crate) fn pop_first(&mut self) -> Option<String> {
         let text = self.texts.pop_front()?;
         self.dropped += 1;

@@ -3,30 +3,31 @@
 //! A manifest is a *head* and numbered *pieces*. All times are in µs. The head is one line:
 //!
 //! ```text
-//! n1 <written> <setup> <number> <rest> <kind><first>x<last>
+//! n1 <written_on_server> <setup> <written_local> <max_remaining> <kind><first>x<last>
 //! ```
 //!
-//! - The server writes the first three words: the format's version, its own time, and the setup.
-//! - `number` is the time on the writing process's clock, which also orders its heads.
-//! - `rest` is for how long after `written` any of the leases may last.
+//! - The server writes the first three words: the format's version, its own time, and who decides a
+//!   failover (`sentinels`, `cluster`, `alone`, or the failover margin behind a single address).
+//! - `written_local` is the time on the writing process's clock, which also orders its heads.
+//! - `max_remaining` is for how long after that any of the leases may last.
 //! - `kind` is `plain` or `records`, and `first` and `last` are the numbers of the pieces.
 //!
 //! A piece never changes. It has two lines for each key of a lease, or one for an ended lease:
 //!
 //! ```text
-//! <token> <until> <ahead> <since> <mode> <id, minimum hold and holder>
+//! <token> <until> <min_remaining> <since> <mode> <id, minimum hold and holder>
 //! <Redis key>
 //! -<id of an ended lease>
 //! ```
 //!
 //! The lease began at `since` and ends at `until`, on the writing process's clock. To allow for
-//! renewals, it lasts at least for `ahead` after the head was written. The last piece that names an
-//! id overrides all earlier ones.
+//! renewals, it lasts at least for `min_remaining` after the head was written. The last piece that
+//! names an id overrides all earlier ones.
 //!
 //! A head without `<first>x<last>` begins an *inline* manifest, an older format that is only read.
 //! Its leases follow the head, each as `<token> <left> <age> <mode> <id, minimum hold and holder>`
-//! and the Redis key, with times that count from `written`. Its `rest` is only for leases that it
-//! does not list.
+//! and the Redis key, with times that count from `written_on_server`. Its `max_remaining` is only
+//! for leases that it does not list.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
@@ -40,11 +41,11 @@ use crate::{
 
 /// The lines of a claim in a piece that is written at `now`. Neither keys nor holders contain line
 /// ends.
-pub(crate) fn lines(claim: &Claim, now: Timestamp, ahead: Duration) -> String {
+pub(crate) fn lines(claim: &Claim, now: Timestamp, min_remaining: Duration) -> String {
     let Claim { token, mode, identity, record, left, age } = claim;
     let until = to_micros(now + *left);
     let since = to_micros(now.before(*age));
-    format!("{token} {until} {} {since} {mode} {identity}\n{record}\n", micros(ahead))
+    format!("{token} {until} {} {since} {mode} {identity}\n{record}\n", micros(min_remaining))
 }
 
 /// Converts a local instant to µs, as stored in manifests.
@@ -57,50 +58,69 @@ pub(crate) fn removal(id: LeaseId) -> String {
     format!("-{}\n", id.expose_hex())
 }
 
-/// Formats the part of a head that this process writes: the words from `<number>` on.
+/// Formats the part of a head that this process writes: the words from `<written_local>` on.
 pub(crate) fn head(
-    number: u64,
-    rest: Duration,
+    written_local: u64,
+    max_remaining: Duration,
     stores: Stores,
     pieces: &RangeInclusive<u64>,
 ) -> String {
     let kind = if stores == Stores::PlainKeys { "plain" } else { "records" };
-    format!("{number} {} {kind}{}x{}\n", micros(rest), pieces.start(), pieces.end())
+    format!("{written_local} {} {kind}{}x{}\n", micros(max_remaining), pieces.start(), pieces.end())
 }
 
 /// A parsed head. The module's documentation describes the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Manifest<'a> {
-    written: ServerTime,
-    pub(crate) number: u64,
-    rest: u64,
-    /// `None` for an inline manifest.
-    pub(crate) pieces: Option<RangeInclusive<u64>>,
-    /// The leases of an inline manifest.
-    inline_leases: &'a str,
+pub(crate) struct Head<'a> {
+    written_on_server: ServerTime,
+    pub(crate) written_local: u64,
+    max_remaining: u64,
+    body: Body<'a>,
 }
 
-impl<'a> Manifest<'a> {
+/// Where a manifest has its leases.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Body<'a> {
+    /// In the pieces with these numbers.
+    Pieces(RangeInclusive<u64>),
+    /// In this text, which follows the head.
+    Inline(&'a str),
+}
+
+impl<'a> Head<'a> {
     pub(crate) fn read(text: &'a str) -> Option<Self> {
-        let (head, inline_leases) = text.strip_prefix("n1 ")?.split_once('\n')?;
-        let [written, _setup, number, rest, kind] = head.split(' ').collect::<Vec<_>>()[..] else {
+        let (line, after_line) = text.strip_prefix("n1 ")?.split_once('\n')?;
+        let words: Vec<_> = line.split(' ').collect();
+        let [on_server, _setup, local, max_remaining, kind_and_range] = words[..] else {
             return None;
         };
 
-        let pieces = match kind.trim_start_matches(char::is_alphabetic).split_once('x') {
-            Some((first, last)) => Some(first.parse().ok()?..=last.parse().ok()?),
-            None => None,
+        // Of `records4x5`, this leaves `4x5`.
+        let range = kind_and_range.trim_start_matches(char::is_alphabetic);
+        let body = match range.split_once('x') {
+            Some((first, last)) => Body::Pieces(first.parse().ok()?..=last.parse().ok()?),
+            None => Body::Inline(after_line),
         };
 
-        let written = written.parse().ok()?;
-        let number = number.parse().ok()?;
-        let rest = rest.parse().ok()?;
-        Some(Self { written, number, rest, pieces, inline_leases })
+        Some(Self {
+            written_on_server: on_server.parse().ok()?,
+            written_local: local.parse().ok()?,
+            max_remaining: max_remaining.parse().ok()?,
+            body,
+        })
     }
 
-    /// Whether `rest` has elapsed at the server time `now`.
+    /// `None` for an inline manifest.
+    pub(crate) fn piece_numbers(&self) -> Option<RangeInclusive<u64>> {
+        match &self.body {
+            Body::Pieces(numbers) => Some(numbers.clone()),
+            Body::Inline(_) => None,
+        }
+    }
+
+    /// Whether `max_remaining` has elapsed at the server time `now`.
     pub(crate) const fn has_expired(&self, now: ServerTime) -> bool {
-        now >= self.written.saturating_add(self.rest)
+        now >= self.written_on_server.saturating_add(self.max_remaining)
     }
 
     /// The leases that still last at `now` on the server's clock. `pieces` must be all of the
@@ -110,7 +130,10 @@ impl<'a> Manifest<'a> {
         pieces: impl Iterator<Item = &'p str>,
         now: ServerTime,
     ) -> Option<Vec<Claim>> {
-        let mut claims = self.inline_claims()?;
+        let mut claims = match self.body {
+            Body::Inline(text) => inline_claims(text)?,
+            Body::Pieces(_) => Vec::new(),
+        };
 
         // The last piece that names an id overrides all earlier ones.
         let mut latest = BTreeMap::new();
@@ -120,23 +143,12 @@ impl<'a> Manifest<'a> {
         }
         claims.extend(latest.into_values().flatten());
 
-        let passed = Duration::from_micros(now.saturating_sub(self.written));
+        let passed = Duration::from_micros(now.saturating_sub(self.written_on_server));
         for claim in &mut claims {
             claim.left = claim.left.saturating_sub(passed);
             claim.age = claim.age.saturating_add(passed);
         }
         claims.retain(|claim| !claim.left.is_zero());
-        Some(claims)
-    }
-
-    /// The claims that follow the head of an inline manifest, as of the time it was written.
-    fn inline_claims(&self) -> Option<Vec<Claim>> {
-        let mut claims = Vec::new();
-        let mut lines = self.inline_leases.lines();
-        while let Some(line) = lines.next() {
-            let ([token, left, age], mode_and_identity) = leading_numbers(line)?;
-            claims.push(claim(token, left, age, mode_and_identity, lines.next()?)?);
-        }
         Some(claims)
     }
 
@@ -151,9 +163,9 @@ impl<'a> Manifest<'a> {
                 continue;
             }
 
-            let ([token, until, ahead, since], mode_and_identity) = leading_numbers(line)?;
-            let left = until.saturating_sub(self.number).max(ahead);
-            let age = self.number.saturating_sub(since);
+            let ([token, until, min_remaining, since], mode_and_identity) = leading_numbers(line)?;
+            let left = until.saturating_sub(self.written_local).max(min_remaining);
+            let age = self.written_local.saturating_sub(since);
             let claim = claim(token, left, age, mode_and_identity, lines.next()?)?;
             named.entry(claim.id().to_owned()).or_default().push(claim);
         }
@@ -161,13 +173,24 @@ impl<'a> Manifest<'a> {
     }
 }
 
+/// The claims that follow the head of an inline manifest, as of the time it was written.
+fn inline_claims(text: &str) -> Option<Vec<Claim>> {
+    let mut claims = Vec::new();
+    let mut lines = text.lines();
+    while let Some(line) = lines.next() {
+        let ([token, left, age], mode_and_identity) = leading_numbers(line)?;
+        claims.push(claim(token, left, age, mode_and_identity, lines.next()?)?);
+    }
+    Some(claims)
+}
+
 /// The numbers with which a line begins, and the rest of it.
 fn leading_numbers<const N: usize>(mut line: &str) -> Option<([u64; N], &str)> {
     let mut numbers = [0; N];
     for number in &mut numbers {
-        let (word, rest) = line.split_once(' ')?;
+        let (word, tail) = line.split_once(' ')?;
         *number = word.parse().ok()?;
-        line = rest;
+        line = tail;
     }
     Some((numbers, line))
 }
@@ -214,7 +237,7 @@ mod tests {
 
     /// Parses a manifest 2 s after it was written.
     fn read(text: &str, pieces: &[&str]) -> Option<Vec<Claim>> {
-        Manifest::read(text)?.claims(pieces.iter().copied(), 7_000_000)
+        Head::read(text)?.claims(pieces.iter().copied(), 7_000_000)
     }
 
     #[test]
@@ -225,13 +248,13 @@ mod tests {
 
     #[test]
     fn manifest_is_written_in_the_stored_format() {
-        let rest = Duration::from_secs(9);
-        let written = head(1_000_000, rest, Stores::Records, &(4..=5));
+        let max_remaining = Duration::from_secs(9);
+        let written = head(1_000_000, max_remaining, Stores::Records, &(4..=5));
         assert_eq!(format!("n1 5000000 cluster {written}"), HEAD);
 
         let claim =
             Claim { left: Duration::from_secs(1), age: Duration::from_micros(30), ..live_claim() };
-        let lines = lines(&claim, Timestamp::from_nanos(1_000_000_000), rest);
+        let lines = lines(&claim, Timestamp::from_nanos(1_000_000_000), max_remaining);
         assert_eq!(lines + "-0c\n", PIECES[1]);
     }
 

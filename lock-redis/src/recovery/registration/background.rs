@@ -29,17 +29,18 @@ impl Registration {
     ) -> (Option<TimerAction>, Option<Timestamp>, watch::Receiver<()>) {
         // Subscribe first, so that no change after the check is missed.
         let change = self.process.changes();
-        let (outcome, notifies_holders) = self.process.with(|state| {
-            state.awaits_change = true;
+        let (outcome, logs_losses) = self.process.with(|state| {
+            state.signals_next_change = true;
             let (slot, leases) = state.server_and_leases(self.number);
             let outcome = timers::fire(timer, &mut slot.server, leases, self.now());
             (outcome, state.notifies_holders())
         });
 
-        if notifies_holders && !outcome.unreplicated.is_empty() {
+        // The warnings would mislead if no holder hears of the loss.
+        if logs_losses && !outcome.unreplicated.is_empty() {
             log::giving_up_unreplicated(outcome.unreplicated.len());
         }
-        if notifies_holders && !outcome.uncopied.is_empty() {
+        if logs_losses && !outcome.uncopied.is_empty() {
             log::giving_up_uncopied(outcome.uncopied.len());
         }
         for id in outcome.unreplicated.iter().chain(&outcome.uncopied) {
@@ -56,7 +57,7 @@ impl Registration {
             if state.leases.has_any(self.settings.shard, self.now()) {
                 return None;
             }
-            state.awaits_change = true;
+            state.signals_next_change = true;
             Some(change)
         })
     }

@@ -8,7 +8,10 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use super::Registration;
-use crate::recovery::{manifest::EntryChange, server::RegistrationSettings};
+use crate::recovery::{
+    manifest::{EntryChange, PiecesToRead},
+    server::RegistrationSettings,
+};
 
 impl Registration {
     /// Called when the server has announced a new epoch. Its id may be the same, as after a flush.
@@ -19,8 +22,8 @@ impl Registration {
 
     /// The channels for registry entries to which this process subscribes.
     pub(crate) fn entry_channels(&self) -> Vec<String> {
-        let RegistrationSettings { entry_channels, last_entry_channel, .. } = &*self.settings;
-        (0..=*last_entry_channel).map(|number| format!("{entry_channels}{number}")).collect()
+        let RegistrationSettings { entry_channel_prefix, last_entry_channel, .. } = &*self.settings;
+        (0..=*last_entry_channel).map(|number| format!("{entry_channel_prefix}{number}")).collect()
     }
 
     /// Called when this process has subscribed to those channels. It has missed earlier changes,
@@ -38,20 +41,21 @@ impl Registration {
 
     /// Called when this or another server has published a change of its registry.
     pub(crate) fn note_entry(&self, change: EntryChange) {
-        let lacks_pieces = self.with(|server, _| {
+        let to_read = self.with(|server, _| {
             let is_from_this_server = change.epoch_start == server.last_heartbeat.epoch_start;
             let is_own_entry = change.name == self.settings.name;
             if !is_from_this_server || is_own_entry {
-                return false;
+                return PiecesToRead::None;
             }
             server.copies.apply(change, self.now())
         });
-        if lacks_pieces {
+        if to_read == PiecesToRead::Urgent {
             self.pieces_are_missing.notify_one();
         }
     }
 
-    /// Returns the signal that a published change has left a copy of a manifest incomplete.
+    /// Returns the signal that a published change has left a copy of a manifest without some of its
+    /// *pieces*, the texts that list its leases.
     pub(crate) fn pieces_are_missing(&self) -> Arc<Notify> {
         Arc::clone(&self.pieces_are_missing)
     }

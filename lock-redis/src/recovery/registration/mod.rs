@@ -34,6 +34,10 @@ use crate::{
 /// for its end.
 pub(crate) const SHORT_QUARANTINE: Duration = SHORTEST_QUARANTINE.saturating_add(RENEWAL_PAUSE);
 
+/// For how many response timeouts a round waits for the round lock. Its holder may have several
+/// requests to send.
+const ROUND_LOCK_TIMEOUTS: u32 = 4;
+
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(super) process: Arc<Process>,
@@ -73,9 +77,9 @@ impl Registration {
         database: i64,
         keyspace: &Arc<Mutex<Keyspace>>,
     ) -> Option<Self> {
-        let full_quarantine = config.quarantine()?;
+        let longest_quarantine = config.quarantine()?;
         let min_quarantine = if config.full_quarantine {
-            full_quarantine.max(SHORTEST_QUARANTINE)
+            longest_quarantine.max(SHORTEST_QUARANTINE)
         } else {
             SHORTEST_QUARANTINE
         };
@@ -91,10 +95,10 @@ impl Registration {
             setup: majority.setup(),
             name: format!("{id} {}", holder.encode()),
             min_quarantine,
-            margin: config.margin().max(REGISTRATION_MARGIN),
+            failover_margin: config.margin().max(REGISTRATION_MARGIN),
             publishes_manifest: !config.full_quarantine,
             stores: config.stores,
-            entry_channels: keyspace.lock().entry_channels(database),
+            entry_channel_prefix: keyspace.lock().entry_channels(database),
             last_entry_channel: pick_last_entry_channel(spare_hex),
             only_queries: config.only_queries,
         });
@@ -109,7 +113,7 @@ impl Registration {
             database,
             round_lock: Arc::default(),
             round_lock_is_wanted: Notify::new(),
-            round_lock_timeout: config.response_timeout.silence() * 4,
+            round_lock_timeout: config.response_timeout.silence() * ROUND_LOCK_TIMEOUTS,
             majority_responded_at: sync::Mutex::default(),
             quarantine_state: watch::Sender::default(),
             heartbeat_is_due: Arc::default(),
@@ -170,8 +174,9 @@ impl Registration {
     }
 }
 
-/// Picks up to which of the numbered channels for registry changes this process subscribes. The
-/// trailing zeros of a random number give each channel half of the previous one's subscribers.
+/// A process subscribes to the channels 0 to `n` for registry changes. Picks `n` so that each
+/// channel has half the subscribers of the one before, which lets the server reach just a sample of
+/// a large fleet.
 fn pick_last_entry_channel(random_hex: &str) -> u32 {
     let zeros = u64::from_str_radix(random_hex, 16).map_or(0, u64::trailing_zeros);
     zeros.min(LAST_ENTRY_CHANNEL)

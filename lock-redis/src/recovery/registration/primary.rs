@@ -41,7 +41,7 @@ impl Registration {
     pub(crate) fn is_unconfirmed(&self) -> bool {
         let has_sentinels = self.settings.setup == Setup::Sentinels;
         self.with(|server, _| {
-            server.is_unconfirmed || (has_sentinels && !server.epoch.is_settled())
+            server.last_confirmation_failed || (has_sentinels && !server.epoch.is_settled())
         })
     }
 
@@ -49,10 +49,10 @@ impl Registration {
     /// replicas, or if this process has never used a lock.
     pub(crate) fn replicas_need_heartbeat(&self) -> Option<Timestamp> {
         self.with(|server, leases| {
-            if leases.longest_ttl_ever().is_zero() {
+            if !leases.demand.has_used_lock() {
                 return None;
             }
-            server.trust.as_ref()?.replicas_need_heartbeat(server.last_heartbeat.sent)
+            server.trust.as_ref()?.heartbeat_due_for_replicas(server.last_heartbeat.sent)
         })
     }
 
@@ -65,7 +65,7 @@ impl Registration {
 
         self.with(|server, leases| {
             let Some(trust) = &mut server.trust else { return false };
-            let awaited_for = leases.longest_ttl_ever() + self.settings.margin;
+            let awaited_for = leases.demand.longest_ttl() + self.settings.failover_margin;
             trust.successor_search.begin(awaited_for, self.now())
         })
     }

@@ -1,7 +1,7 @@
 //! The methods of [`Registration`] that describe a server's quarantine, or wait for it to end.
 //!
-//! In a quarantine, the server grants no new locks. The waits send nothing. They are woken by the
-//! responses to the regular heartbeats.
+//! In a quarantine, the server grants no new locks, and at first extends no leases either. The
+//! waits send nothing. They are woken by the responses to the regular heartbeats.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ impl Registration {
     }
 
     /// Waits for the end of any quarantine, even one that awaits other processes. Gives up as soon
-    /// as it is known to last beyond `latest`.
+    /// as it is known to last beyond `latest`. Otherwise it may wait a little past that time.
     pub(crate) async fn outlast_quarantine(&self, latest: Timestamp) {
         // The quarantine's end is known only once the other processes have uploaded the absent
         // ones' manifests.
@@ -61,6 +61,7 @@ impl Registration {
         }
 
         let end = self.now() + self.remaining_quarantine();
+        // This estimate of the end can be late by a round trip.
         if end <= latest + PROMPT_ROUND_TRIP {
             self.wait_until_open(end + OPENING_MARGIN).await;
         }
@@ -77,11 +78,9 @@ impl Registration {
     pub(crate) async fn wait_to_extend(&self, until: Timestamp) -> bool {
         let mut quarantine_state = self.quarantine_state.subscribe();
         loop {
-            let from = self.with(|server, _| server.extends_from());
+            let wait_until = self.with(|server, _| server.extensions_wait_until());
             let now = self.now();
-            if now >= from {
-                return true;
-            }
+            let Some(from) = wait_until.filter(|from| now < *from) else { return true };
             if now >= until {
                 return false;
             }

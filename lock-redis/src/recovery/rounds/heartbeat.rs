@@ -1,7 +1,7 @@
 //! The periodic heartbeat, and the deferred work that runs with it.
 //!
 //! After it has renewed the registry entry, the round reclaims the leases of absent processes,
-//! replays recent releases, and completes its copies of the other manifests. The cheap epoch check
+//! reclaims recent releases, and completes its copies of the other manifests. The cheap epoch check
 //! between heartbeats is here too.
 
 use std::pin::pin;
@@ -11,8 +11,6 @@ use leasehold::{Result, Timestamp};
 
 use super::session::{RoundGuard, Session};
 use crate::recovery::decisions::{
-    Context,
-    absent::{self, AbsentReclaim, AbsentReclaimStep},
     copying, epoch_check,
     idle::{self, IdleStep},
     reclaim,
@@ -20,16 +18,16 @@ use crate::recovery::decisions::{
 
 impl Session<'_> {
     /// Sends the regular heartbeat, and then does the work that can wait. The heartbeat is skipped
-    /// if this process has reported to a new, still closed epoch since `unless_reported_after`.
+    /// if this process has settled a new, still closed epoch since `unless_settled_after`.
     pub(crate) async fn periodic_heartbeat(
         self,
-        unless_reported_after: Option<Timestamp>,
+        unless_settled_after: Option<Timestamp>,
     ) -> Result<()> {
-        let has_just_reported = match unless_reported_after {
-            Some(instant) => self.with(|cx| cx.server.epoch.has_just_settled(instant)),
+        let has_just_settled = match unless_settled_after {
+            Some(instant) => self.with(|cx| cx.server.epoch.is_closed_and_settled_after(instant)),
             None => false,
         };
-        if !has_just_reported {
+        if !has_just_settled {
             self.renew_entry().await?;
         }
 
@@ -70,7 +68,7 @@ impl Session<'_> {
             // ever.
             let guard = self.lock_round_without_preempting().await?;
             let interruption = self.registration.round_lock_is_wanted.notified();
-            let reads = self.read_while_idle(&guard);
+            let reads = self.read_if_idle(&guard);
             let last_step = match select(pin!(reads), pin!(interruption)).await {
                 Either::Left((last_step, _)) => last_step,
                 // Another round needs the lock, so release it and start again afterwards.
@@ -82,8 +80,9 @@ impl Session<'_> {
         }
     }
 
-    /// Makes the reads of an idle process. Returns a report if a heartbeat is needed after all.
-    async fn read_while_idle(self, _guard: &RoundGuard) -> IdleStep {
+    /// Makes the reads of an idle process. Returns a report if the process is not idle, which is
+    /// the usual case, or if the reads show that a heartbeat is needed.
+    async fn read_if_idle(self, _guard: &RoundGuard) -> IdleStep {
         let mut next = self.with(idle::begin);
         if let IdleStep::Registry(request, read) = next {
             let response = self.send(request).await;
@@ -100,51 +99,16 @@ impl Session<'_> {
         next
     }
 
-    /// Reclaims the leases of the absent processes that the server has named, in slices.
-    pub(super) async fn reclaim_for_absent(self) -> Result<()> {
-        let Some(mut attempt) = self.with(AbsentReclaim::begin) else { return Ok(()) };
-        let mut guard = self.lock_round().await?;
-        let mut next = self.with(|cx| attempt.next_step(cx));
-
-        while let Some(step) = next {
-            next = match step {
-                AbsentReclaimStep::ReadManifests((request, names)) => {
-                    let response = self.send(request).await?;
-                    self.with(|cx| attempt.record_manifests(cx, names, &response))?
-                }
-                AbsentReclaimStep::ReclaimSlice(slice) => {
-                    // A slice may take long, so other rounds get the lock meanwhile.
-                    drop(guard);
-                    let scripts = self.with(|cx| absent::scripts(cx, &slice));
-                    let record = |_: &mut Context<'_>, claims, response| {
-                        attempt.record_claims(claims, response)
-                    };
-                    let sent = self.reclaim(scripts, record, |_| ()).await;
-                    guard = self.lock_round().await?;
-                    self.with(|cx| attempt.record_slice(cx, sent))
-                }
-                AbsentReclaimStep::ReportProgress(call) => {
-                    self.heartbeat(&guard, call, |cx| attempt.next_step(cx)).await?
-                }
-            };
-        }
-
-        // End the attempt before the round lock is free. The round that gets the lock next may
-        // learn of further absent processes, and must be able to begin its own attempt.
-        drop(attempt);
-        Ok(())
-    }
-
-    /// Replays the latest releases. Mutual exclusion does not depend on them, so they come after
+    /// Reclaims the latest releases. Mutual exclusion does not depend on them, so they come after
     /// the heartbeat, and leave the server time for the work of other processes.
     async fn reclaim_releases(self) -> Result<()> {
-        let Some(scripts) = self.with(reclaim::releases) else { return Ok(()) };
+        let Some(scripts) = self.with(reclaim::plan_recent_releases) else { return Ok(()) };
         // The replies for single keys are ignored: a failure only leaves its key locked until the
         // lease expires.
         self.reclaim(
             scripts,
             |_, count, response| reclaim::parse_replies(response, count).map(drop),
-            reclaim::complete,
+            reclaim::mark_complete,
         )
         .await
     }

@@ -6,8 +6,10 @@
 //! its next request in one call of [`Session::with`], and what it has checked still holds for that
 //! request. The simulator has one thread, and would not notice a gap between two calls.
 
+mod absent;
 mod heartbeat;
 mod operation;
+mod orphan;
 mod report;
 mod session;
 

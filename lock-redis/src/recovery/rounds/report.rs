@@ -3,7 +3,8 @@
 //! Usually that is one heartbeat. In a new epoch, the process announces itself so that the
 //! quarantine waits for it, reclaims its leases, and only then declares that it is done.
 //! `decisions/report.rs` selects the steps. The rounds here send a report for a new connection, for
-//! a changed manifest, or to detect a flush.
+//! a changed manifest, or to detect a flush. A report in a new epoch ends by reading what this
+//! process lacks of the others' manifests.
 
 use std::sync::Arc;
 
@@ -14,8 +15,8 @@ use super::session::{RoundGuard, Session};
 use crate::{
     recovery::decisions::{
         Call, Context, Reason,
-        connect::{self, EpochLookup, Joined},
-        copying, reclaim,
+        connect::{self, EpochLookup},
+        copying, quarantine_log, reclaim,
         report::{self, ReportStep},
     },
     uncancellable::uncancellable,
@@ -34,18 +35,18 @@ impl<'a> Session<'a> {
         since: Timestamp,
     ) -> Result<()> {
         let guard = self.lock_round().await?;
-        let Joined { epoch, report } = match self.with(|cx| connect::enter_epoch(cx, id, since))? {
+        let joined = match self.with(|cx| connect::enter_epoch(cx, id, since))? {
             EpochLookup::Joined(joined) => joined,
             EpochLookup::Undecided { request, joined_at } => {
                 let response = self.send(request).await?;
                 self.with(|cx| connect::finish_lookup(cx, id, id_prefix, joined_at, &response))?
             }
         };
-        self.epoch = epoch;
+        self.epoch = joined.epoch_number;
 
-        let Some(report) = report else { return Ok(()) };
+        let Some(first_step) = joined.report else { return Ok(()) };
         let reporting = async {
-            self.report(&guard, report).await?;
+            self.report(&guard, first_step).await?;
             drop(guard);
             // Reclaim for absent processes immediately, since this process may exit before its next
             // heartbeat.
@@ -89,14 +90,15 @@ impl<'a> Session<'a> {
         // The report continues if this round is dropped, so it must own all that it uses.
         let Self { registration, connection, epoch } = self;
         let owned = (Arc::clone(registration), connection.clone(), Arc::clone(guard));
-        let report = Box::pin(async move {
+        let sending = Box::pin(async move {
             let (registration, connection, guard) = &owned;
             Session { registration, connection, epoch }.report(guard, first_step).await
         });
-        uncancellable(&registration.process.runtime, report).await
+        uncancellable(&registration.process.runtime, sending).await
     }
 
-    /// Sends a report from this step on. Each response decides which steps can be left out.
+    /// Sends a report from this step on. Each response decides which steps can be left out. The
+    /// order is: announce this process, read the revocations, reclaim the leases, and settle.
     ///
     /// The order keeps invariant 3: the server awaits this process from its announcement to its
     /// settlement, and the leases are reclaimed in between.
@@ -110,32 +112,35 @@ impl<'a> Session<'a> {
     {
         Box::pin(async move {
             if let ReportStep::Heartbeat(call) = next {
-                return self.heartbeat(guard, call, report::warn_of_awaited).await;
+                return self.heartbeat(guard, call, quarantine_log::warn_of_awaited).await;
             }
 
             if let ReportStep::Announcement(call, reason) = next {
-                next = self.heartbeat(guard, call, |cx| report::revocations(cx, reason)).await?;
+                next = self
+                    .heartbeat(guard, call, |cx| report::after_announcement(cx, reason))
+                    .await?;
             }
 
             if let ReportStep::Revocations(request, reason) = next {
                 let response = self.send(request).await?;
                 next = self.with(|cx| -> Result<_> {
-                    copying::record_response(cx, &[], &response)?;
-                    Ok(report::leases(cx, reason))
+                    let no_manifests = &[];
+                    copying::record_response(cx, no_manifests, &response)?;
+                    Ok(report::after_revocations(cx, reason))
                 })?;
             }
 
             if let ReportStep::Leases(reclaims, reason) = next {
                 let reclaiming = self.reclaim(
                     reclaims,
-                    |cx, claims, response| reclaim::record_own(cx, &claims, response),
-                    |cx| report::settlement(cx, reason),
+                    |cx, claims, response| reclaim::record_urgent(cx, &claims, response),
+                    |cx| report::after_leases(cx, reason),
                 );
                 next = reclaiming.await?;
             }
 
             let ReportStep::Settlement(call) = next else { return Ok(()) };
-            let missing_pieces = self.heartbeat(guard, call, report::settle).await?;
+            let missing_pieces = self.heartbeat(guard, call, report::record_settled).await?;
             if let Some(missing) = missing_pieces
                 && let Err(error) = self.read_pieces(guard, missing).await
             {

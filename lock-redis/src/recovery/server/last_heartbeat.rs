@@ -9,19 +9,21 @@ use std::time::Duration;
 use leasehold::Timestamp;
 use redis::Value;
 
-use super::epoch::QuarantineState;
+use super::epoch_status::QuarantineState;
 use crate::{args::micros, recovery::ServerTime, reply};
 
-/// The last successful heartbeat. Before the first one, each field has its default value.
+/// The last successful heartbeat. Until one [has happened](Self::has_happened), each field has its
+/// default value.
 #[derive(Debug, Default)]
 pub(crate) struct LastHeartbeat {
     pub(crate) sent: Timestamp,
     pub(crate) round_trip: Duration,
-    pub(crate) responded_at: Option<ServerTime>,
+    /// The time on the server's clock when it responded.
+    pub(crate) server_time_then: Option<ServerTime>,
     /// Set if the server's clock is far behind a time that this process has seen before, as after a
     /// failover. The epoch stays closed until the clock reaches this time, so that fencing tokens,
     /// which are taken from the clock, keep increasing.
-    pub(crate) awaited_time: Option<ServerTime>,
+    pub(crate) clock_must_reach: Option<ServerTime>,
     pub(crate) epoch_id: String,
     pub(crate) epoch_start: ServerTime,
     /// The Redis key that stored the epoch's state, as `<id> <start> ...`.
@@ -34,21 +36,26 @@ pub(crate) struct LastHeartbeat {
 }
 
 impl LastHeartbeat {
+    pub(crate) const fn has_happened(&self) -> bool {
+        self.server_time_then.is_some()
+    }
+
     /// The time that the server's clock should show now. `None` before the first heartbeat.
     pub(crate) fn server_time(&self, now: Timestamp) -> Option<ServerTime> {
-        Some(self.responded_at? + micros(now.since(self.sent)))
+        Some(self.server_time_then? + micros(now.since(self.sent)))
     }
 
     /// The time after which new fencing tokens are greater than all earlier ones. `None` before the
     /// first heartbeat.
-    pub(crate) fn latest_time(&self, now: Timestamp) -> Option<ServerTime> {
-        self.server_time(now).max(self.awaited_time)
+    pub(crate) fn token_floor(&self, now: Timestamp) -> Option<ServerTime> {
+        let server_time = self.server_time(now)?;
+        Some(self.clock_must_reach.map_or(server_time, |time| time.max(server_time)))
     }
 
     /// Converts a future time on the server's clock to the local clock.
     pub(crate) fn to_local(&self, time: ServerTime) -> Timestamp {
-        let responded_at = self.responded_at.unwrap_or_default();
-        self.sent + Duration::from_micros(time.saturating_sub(responded_at))
+        let server_time_then = self.server_time_then.unwrap_or_default();
+        self.sent + Duration::from_micros(time.saturating_sub(server_time_then))
     }
 
     /// Whether the epoch's state and the registry have moved to other Redis keys since this
