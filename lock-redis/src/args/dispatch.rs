@@ -13,7 +13,7 @@ impl Dispatch {
     const WITHDRAWN: u8 = 2;
 
     /// Marks the request as sent. False if it was withdrawn, and must not be sent.
-    pub(crate) fn send(&self) -> bool {
+    pub(crate) fn try_mark_sent(&self) -> bool {
         self.0.compare_exchange(Self::UNSENT, Self::SENT, SeqCst, SeqCst) != Err(Self::WITHDRAWN)
     }
 

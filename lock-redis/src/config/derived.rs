@@ -28,7 +28,7 @@ impl RedisConfig {
 
     /// How long the server keeps a *tombstone* of each released lease id, to reject an acquire that
     /// arrives late.
-    pub(crate) fn max_transit(&self) -> Duration {
+    pub(crate) fn effective_tombstone_ttl(&self) -> Duration {
         self.tombstone_ttl.unwrap_or_else(|| self.min_tombstone_ttl())
     }
 
@@ -41,7 +41,8 @@ impl RedisConfig {
     /// The longest TTL that a lease can have, if there is a limit. The limit serves the quarantine,
     /// and only a full quarantine has one by default.
     pub(crate) fn longest_ttl(&self) -> Option<Duration> {
-        let is_limited = self.quarantined && (self.max_ttl.is_some() || self.full_quarantine);
+        let is_limited =
+            self.quarantine_enabled && (self.max_ttl.is_some() || self.full_quarantine);
         is_limited.then(|| self.max_ttl_or_default())
     }
 
@@ -62,7 +63,7 @@ impl RedisConfig {
     /// Logs a warning if the `quarantine_margin` in effect is not the configured one.
     pub(crate) fn warn_of_raised_margin(&self) {
         let configured = self.quarantine_margin;
-        if self.quarantined && self.margin() != configured {
+        if self.quarantine_enabled && self.margin() != configured {
             observe::warn!(
                 ?configured,
                 "`quarantine_margin` is raised to {MIN_SENTINEL_MARGIN:?}: with Sentinel, a replaced \
@@ -73,18 +74,18 @@ impl RedisConfig {
 
     /// How long it takes until every lease from before a restart has ended, whether or not
     /// `full_quarantine` is set. `None` if the quarantine is turned off.
-    pub(crate) fn quarantine(&self) -> Option<Duration> {
+    pub(crate) fn full_quarantine_length(&self) -> Option<Duration> {
         let ttl = self.max_ttl_or_default();
         let clock_drift = ttl / 50;
         let quarantine = ttl.saturating_add(clock_drift).saturating_add(self.margin());
-        self.quarantined.then_some(quarantine)
+        self.quarantine_enabled.then_some(quarantine)
     }
 
     /// The Redis TTL of a lock's record while it is in use. It outlasts the longest lease and its
     /// quarantine.
     fn record_ttl(&self) -> Duration {
         let longest = self
-            .quarantine()
+            .full_quarantine_length()
             .map_or(Duration::ZERO, |quarantine| self.max_ttl_or_default() + quarantine);
         MIN_RECORD_TTL.max(longest)
     }
@@ -113,11 +114,11 @@ impl RedisConfig {
     pub(crate) fn script_settings(&self, in_cluster: bool) -> Settings {
         Settings {
             record_ttl: self.record_ttl(),
-            tombstone_ttl: self.max_transit(),
+            tombstone_ttl: self.effective_tombstone_ttl(),
             prefix: self.prefix.clone(),
             plain: self.uses_plain_keys(),
             cluster: in_cluster,
-            has_quarantine: self.quarantined,
+            has_quarantine: self.quarantine_enabled,
             clock: self.script_clock.clone(),
         }
     }

@@ -77,7 +77,7 @@ impl RedisConfig {
         within("response_timeout", self.response_timeout.get(), MILLISECOND, MINUTE)?;
         within("connection_timeout", self.connection_timeout.get(), MILLISECOND, MINUTE)?;
         within("user_timeout", self.user_timeout.get(), SECOND, MINUTE * 10)?;
-        let tombstone_ttl = self.max_transit();
+        let tombstone_ttl = self.effective_tombstone_ttl();
         within("tombstone_ttl", tombstone_ttl, self.min_tombstone_ttl(), HOUR * 24)?;
         within("ticket_ttl", self.ticket_ttl, MILLISECOND * 100, MINUTE)?;
         within("max_ttl", self.max_ttl_or_default(), Ttl::MIN.get(), Ttl::MAX.get())?;

@@ -23,17 +23,17 @@ const ECHOED_ARGS_MARKER: &str = ", with args beginning with";
 
 /// The error for a failure to connect: nothing of the operation was sent.
 pub(crate) fn connecting(error: RedisError) -> Error {
-    flag_rejected_login(convert_connect_error(error))
+    mark_refused_relogin(convert_connect_error(error))
 }
 
 /// Marks the error as a refused relogin if it rejects the login, and not just one permission.
-pub(crate) fn flag_rejected_login(error: Error) -> Error {
+pub(crate) fn mark_refused_relogin(error: Error) -> Error {
     let is_refused_relogin = error.kind() == ErrorKind::Denied && error.code() != Some("NOPERM");
     with_refused_relogin(error, is_refused_relogin)
 }
 
 /// Removes that mark, for a backend that has never connected. Its login is probably just wrong.
-pub(crate) fn never_accepted(error: Error) -> Error {
+pub(crate) fn unmark_refused_relogin(error: Error) -> Error {
     let is_refused_relogin = false;
     with_refused_relogin(error, is_refused_relogin)
 }

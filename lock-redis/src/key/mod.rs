@@ -189,7 +189,7 @@ impl Keyspace {
 
     /// The `MATCH` pattern that finds one name for each lock key that begins with `key_prefix`: its
     /// record, or the last token of a plain key. Special characters match only themselves.
-    pub(crate) fn records_under(&self, key_prefix: &str) -> String {
+    pub(crate) fn scan_pattern(&self, key_prefix: &str) -> String {
         if self.layout == Layout::Plain {
             // `[{:]` matches both forms of `plain_token_name`.
             return format!("{}:[{{:]{}*{PLAIN_SUFFIX}", self.prefix, escape_glob(key_prefix));
@@ -306,7 +306,7 @@ mod tests {
         let keyspace = Keyspace::new("lh")?;
 
         for prefix in TRICKY_KEYS.iter().chain(&[""]) {
-            let pattern = keyspace.records_under(prefix);
+            let pattern = keyspace.scan_pattern(prefix);
             assert_eq!(pattern.matches(['*', '?', '[', ']', '\\']).count(), 1, "{pattern}");
             assert!(pattern.ends_with("*}"), "{pattern}");
         }

@@ -113,7 +113,7 @@ impl Link {
         if !matches!(change, SettingsChange::Unchanged) {
             if let Some(registration) = self.registration() {
                 // The next connection then enters the epoch again, as if it were new.
-                registration.end(&self.epoch());
+                registration.leave_epoch(&self.epoch());
             }
             self.server().address.reconnect();
         }

@@ -68,12 +68,12 @@ impl Node {
         loop {
             let link = retries.link(self, FIRST_LANE).await?;
             let remaining = {
-                let asking = pin!(link.quarantine(link.known_epoch_state()));
-                or_timeout(asking, retries.give_up(self, &link)).await
+                let asking = pin!(link.ask_remaining_quarantine(link.known_epoch_state()));
+                or_timeout(asking, retries.timeout(self, &link)).await
             };
             match remaining {
                 Ok(remaining) => return Ok(remaining),
-                Err(error) => retries.failed(self, error)?,
+                Err(error) => retries.retry_or_fail(self, error)?,
             }
         }
     }

@@ -5,7 +5,8 @@
 //! that depends on missing leases counts only if that [`EpochState`] was open.
 //!
 //! [`Link::split_query`] parses that state, and [`Link::check_response`] judges the response. If
-//! the epoch was not open, [`Link::quarantine`] asks recovery how long the caller must wait.
+//! the epoch was not open, [`Link::ask_remaining_quarantine`] asks recovery how long the caller
+//! must wait.
 
 use std::time::Duration;
 
@@ -68,14 +69,14 @@ impl Link {
         if response.is_conclusive() {
             return Ok(response);
         }
-        let remaining_quarantine = self.quarantine(state).await?;
+        let remaining_quarantine = self.ask_remaining_quarantine(state).await?;
         response.given(remaining_quarantine)
     }
 
     /// How much longer the quarantine lasts at most, given the `state` that a query has found. Zero
     /// if the query's response is reliable. After an error with a [`RetryCause`], the query should
     /// be repeated.
-    pub(crate) async fn quarantine(&self, state: EpochState) -> Result<Duration> {
+    pub(crate) async fn ask_remaining_quarantine(&self, state: EpochState) -> Result<Duration> {
         let EpochState::NotOpen(seen_by_query) = state else { return Ok(Duration::ZERO) };
         let epoch = self.epoch();
 

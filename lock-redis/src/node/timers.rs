@@ -75,7 +75,7 @@ pub(super) async fn keep_confirming_primary(weak: Weak<Node>) -> Option<()> {
     loop {
         let node = weak.upgrade()?;
         let now = runtime.now();
-        let wake_at = match node.registration()?.replicas_need_heartbeat() {
+        let wake_at = match node.registration()?.heartbeat_due_for_replicas() {
             Some(due) if due <= now => {
                 // Errors are left to the regular heartbeat in `watch.rs`.
                 let _result = node.send_manifest_heartbeat().await;
@@ -93,9 +93,9 @@ pub(super) async fn keep_confirming_primary(weak: Weak<Node>) -> Option<()> {
 /// Reads the pieces of other processes' manifests as soon as they are known to be missing from this
 /// process's copies. This sends no heartbeat, since many processes may be reconnecting at once.
 pub(super) async fn keep_reading_manifests(weak: Weak<Node>) -> Option<()> {
-    let pieces_are_missing = weak.upgrade()?.registration()?.pieces_are_missing();
+    let missing_pieces_signal = weak.upgrade()?.registration()?.missing_pieces_signal();
     loop {
-        pieces_are_missing.notified().await;
+        missing_pieces_signal.notified().await;
         // Without a connection, this starts a reconnect, and the next heartbeat reads the pieces.
         if let Some(link) = weak.upgrade()?.try_link(FIRST_LANE) {
             link.session()?.read_missing_pieces().await;

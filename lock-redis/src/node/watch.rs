@@ -34,7 +34,7 @@ pub(super) async fn keep_watching(weak: Weak<Node>) {
     let runtime = node.connector.runtime().clone();
     // Recovery notifies this when it needs a heartbeat early. Without recovery, nothing does.
     let heartbeat_request =
-        node.registration().map(|registration| registration.heartbeat_is_due()).unwrap_or_default();
+        node.registration().map(|registration| registration.heartbeat_signal()).unwrap_or_default();
     // Signals the end of the connection. Each sleep takes it, and each check sets it again.
     let mut connection_end = node.first_link().await.ok().map(|link| link.ended());
     // `None` unless the last check has failed.

@@ -78,7 +78,7 @@ impl Core {
 
         // A server in quarantine may have lost a lease that it granted to an earlier attempt. So
         // its rejection of the retry does not prove that this call had no effect.
-        if response.retried && is_quarantined(&response.value.reply) {
+        if response.had_unanswered_attempt && is_quarantined(&response.value.reply) {
             let message = "the server restarted or was flushed before the answer came";
             return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
         }

@@ -13,7 +13,7 @@ use super::core::Core;
 use crate::{
     args::{Record, ReleaseArgs, ReleaseKind},
     node::{Link, Response, RetryPolicy},
-    recovery::{ReleaseContext, Releasing},
+    recovery::{ReleaseContext, ReleasePlan},
     reply::ReleaseReply,
 };
 
@@ -35,7 +35,7 @@ impl Core {
         let retry_policy = if is_unawaited() { RetryPolicy::InBackground } else { retry_policy };
 
         // Record the release before it is sent, so that no new epoch reclaims the lease as held.
-        let plan = self.process.releasing(id, key, kind);
+        let plan = self.process.begin_release(id, key, kind);
         let empties_manifest = plan.empties_manifest;
         let args = &self.release_args(key, id, kind, plan);
 
@@ -60,7 +60,7 @@ impl Core {
         if matches!(&result, Err(error) if error.effect() == Effect::Unknown) {
             self.uncertain_ids.record_unanswered_release(id);
         }
-        let Response { value, retried } = result?;
+        let Response { value, had_unanswered_attempt } = result?;
         // Only these kinds are used for an id whose acquire may have had no response.
         if matches!(args.kind, ReleaseKind::Tombstone | ReleaseKind::Abandon) {
             self.uncertain_ids.shorten_unanswered_acquire(id);
@@ -69,7 +69,8 @@ impl Core {
         // The server may have seen this release before: from an earlier call, from an earlier
         // attempt of this call, or from recovery after a restart.
         let had_unanswered_release = self.uncertain_ids.take_unanswered_release(id);
-        let sent_before = had_unanswered_release || retried || value.context.was_reclaimed;
+        let sent_before =
+            had_unanswered_release || had_unanswered_attempt || value.context.was_reclaimed;
         Ok(interpret(value.reply, value.context, sent_before))
     }
 
@@ -79,10 +80,10 @@ impl Core {
         key: &LockKey,
         id: LeaseId,
         kind: ReleaseKind,
-        plan: Releasing,
+        plan: ReleasePlan,
     ) -> ReleaseArgs {
         // If this process records all its leases but not this one, the lease may be another's.
-        let may_be_foreign = !plan.is_tracked && self.process.tracks_leases();
+        let may_be_foreign = !plan.is_tracked && self.process.unknown_ids_are_foreign();
         let kind = match kind {
             ReleaseKind::Plain if may_be_foreign => ReleaseKind::Untracked,
             kind => kind,
@@ -121,7 +122,9 @@ fn interpret(reply: ReleaseReply, context: ReleaseContext, sent_before: bool) ->
         ReleaseReply::Released => Release::Released,
         ReleaseReply::AlreadyReleased if sent_before => Release::Released,
         // The lease is gone before its expiry, which only a release can cause.
-        ReleaseReply::UnknownId { .. } if sent_before && context.is_early => Release::Released,
+        ReleaseReply::UnknownId { .. } if sent_before && context.proves_earlier_release => {
+            Release::Released
+        }
         ReleaseReply::AlreadyReleased | ReleaseReply::UnknownId { .. } | ReleaseReply::Lost => {
             Release::NotHeld
         }

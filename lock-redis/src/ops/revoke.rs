@@ -54,7 +54,7 @@ impl RevokeCall<'_> {
         let (response, _verdict) = link.perform(Intent::Revoke, send).await?;
         let RevokeResponse { revoked, epoch_state } = response;
 
-        match link.quarantine(epoch_state).await {
+        match link.ask_remaining_quarantine(epoch_state).await {
             Ok(remaining) => revoked.given(remaining),
             Err(read_error) if revoked.leases == 0 => Err(read_error),
             // A failed read claims that the call had no effect, although leases were revoked. The

@@ -15,7 +15,7 @@ use crate::{args::ReleaseKind, config::Stores, reply::ReleaseReply};
 impl Process {
     /// Adds a waiter for a lease with this TTL. Until the returned value is dropped, this process
     /// counts as a holder.
-    pub(crate) fn wait(&self, ttl: Ttl) -> Waiting<'_> {
+    pub(crate) fn add_waiter(&self, ttl: Ttl) -> Waiting<'_> {
         self.with(|state| state.leases.demand.add_waiter(ttl));
         Waiting(self)
     }
@@ -36,7 +36,12 @@ impl Process {
     }
 
     /// Records a release before it is sent.
-    pub(crate) fn releasing(&self, id: LeaseId, key: &LockKey, kind: ReleaseKind) -> ReleasePlan {
+    pub(crate) fn begin_release(
+        &self,
+        id: LeaseId,
+        key: &LockKey,
+        kind: ReleaseKind,
+    ) -> ReleasePlan {
         let now = self.runtime.now();
         self.with(|ProcessState { leases, .. }| {
             if kind == ReleaseKind::Abandon {
@@ -75,7 +80,7 @@ impl Process {
 
     /// Reassigns leases after slots have migrated. `owner` returns a record's current shard.
     /// Returns the shards on which leases must be reclaimed.
-    pub(crate) fn move_to(&self, owner: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
+    pub(crate) fn reassign_shards(&self, owner: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
         self.with(|ProcessState { leases, servers, .. }| {
             let confirmed_until = |shard| match servers.latest(shard) {
                 Some(server) => server.grants_confirmed_until(),

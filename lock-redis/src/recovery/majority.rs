@@ -48,14 +48,14 @@ pub(crate) trait Majority: Send + Sync {
     }
 
     /// A number that increases with each failover, if the voters have one.
-    fn failover(&self) -> Option<u64> {
+    fn failover_number(&self) -> Option<u64> {
         None
     }
 
     /// The election of the current primary. `None` if the voters know of no failover.
-    fn elected(&self) -> Option<ElectionId> {
+    fn election_id(&self) -> Option<ElectionId> {
         // Failovers are counted from 1.
-        self.failover().filter(|failover| *failover > 0)
+        self.failover_number().filter(|failover| *failover > 0)
     }
 }
 

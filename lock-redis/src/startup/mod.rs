@@ -24,7 +24,7 @@ pub(crate) use self::lazy::RetryWait;
 use crate::{
     config::RedisConfig,
     connection::Dialer,
-    error::never_accepted,
+    error::unmark_refused_relogin,
     ops::{Core, RejectionLog, TokenLeadWarning, UncertainIds},
     queue::Waiters,
     recovery::{Process, SHORT_QUARANTINE},
@@ -103,9 +103,9 @@ impl BackendState {
     ) -> BoxFuture<'a, Result<Arc<Waiters>>> {
         Box::pin(async move {
             let nodes = Nodes::connect(&self.config, dialer, &self.process).await;
-            let core = self.new_core(nodes.map_err(never_accepted)?)?;
+            let core = self.new_core(nodes.map_err(unmark_refused_relogin)?)?;
 
-            let uses_recovery = self.config.quarantine().is_some();
+            let uses_recovery = self.config.full_quarantine_length().is_some();
             if uses_recovery {
                 wait_for_quarantines(&core, wait).await;
             }
@@ -125,7 +125,7 @@ impl BackendState {
 
     fn new_core(&self, nodes: Nodes) -> Result<Arc<Core>> {
         let config = &self.config;
-        let max_transit = config.max_transit();
+        let max_transit = config.effective_tombstone_ttl();
         let addresses = config.server.addresses()?;
         Ok(Arc::new(Core {
             nodes: Opaque::new(nodes),
@@ -144,7 +144,7 @@ impl BackendState {
 
     /// Notifies `listener` of revocations, starting once the backend is connected.
     pub(crate) fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
-        self.process.watch(listener);
+        self.process.add_locker(listener);
         if let Some(waiters) = self.waiters() {
             waiters.subscribe_for_revocations();
         }
@@ -161,7 +161,7 @@ async fn wait_for_quarantines(core: &Core, wait: QuarantineWait) {
         registration.wait_for_short_quarantine(connected_at + SHORT_QUARANTINE).await;
         if wait == QuarantineWait::UpToMax {
             // This waits for those processes too, if the quarantine will end in time.
-            registration.outlast_quarantine(connected_at + MAX_QUARANTINE_WAIT).await;
+            registration.wait_for_any_quarantine(connected_at + MAX_QUARANTINE_WAIT).await;
         }
     }
 }

@@ -79,17 +79,18 @@ impl Nodes {
 
                     let error = {
                         let response = pin!(send(link.clone()));
-                        let timeout = pin!(retries.give_up(node, &link));
+                        let timeout = pin!(retries.timeout(node, &link));
                         match select(response, timeout).await {
                             Either::Left((Ok(value), _)) => {
-                                let retried = retries.retried || route.may_have_run_elsewhere();
-                                return Ok(Response { value, retried });
+                                let had_unanswered_attempt = retries.had_unanswered_attempt
+                                    || route.may_have_run_elsewhere();
+                                return Ok(Response { value, had_unanswered_attempt });
                             }
                             Either::Left((Err(error), _)) | Either::Right((error, _)) => error,
                         }
                     };
-                    // `failed` returns the error if the operation must not be retried here.
-                    if let Err(error) = retries.failed(node, error) {
+                    // This returns the error if the operation must not be retried here.
+                    if let Err(error) = retries.retry_or_fail(node, error) {
                         break error;
                     }
                 };

@@ -152,7 +152,7 @@ impl Dialer {
         if let Some(code) = error.code() {
             explained = error::coded(explained, code);
         }
-        error::flag_rejected_login(explained)
+        error::mark_refused_relogin(explained)
     }
 }
 

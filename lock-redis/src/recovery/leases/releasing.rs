@@ -41,7 +41,7 @@ pub(crate) struct ReleaseContext {
     pub(crate) was_missed: bool,
     /// Whether an earlier try of this release must have succeeded: this is the first response, the
     /// lease was gone before its expiry, and the server can't have lost it.
-    pub(crate) is_early: bool,
+    pub(crate) proves_earlier_release: bool,
 }
 
 impl Leases {
@@ -101,7 +101,9 @@ impl Leases {
         let context = ReleaseContext {
             was_reclaimed: is_first_response && release.may_have_applied_by_reclaim,
             was_missed: lease.loss == Some(Loss::Missed),
-            is_early: is_first_response && is_gone_before_expiry && !release.lease_may_be_lost,
+            proves_earlier_release: is_first_response
+                && is_gone_before_expiry
+                && !release.lease_may_be_lost,
         };
 
         release.pending = release.pending.without(released_keys);

@@ -63,8 +63,8 @@ impl Registration {
     }
 
     /// Returns the signal for an immediate heartbeat.
-    pub(crate) fn heartbeat_is_due(&self) -> Arc<Notify> {
-        Arc::clone(&self.heartbeat_is_due)
+    pub(crate) fn heartbeat_signal(&self) -> Arc<Notify> {
+        Arc::clone(&self.heartbeat_signal)
     }
 
     /// The time until the next heartbeat.

@@ -17,7 +17,7 @@ impl Registration {
     /// Called when the server has announced a new epoch. Its id may be the same, as after a flush.
     pub(crate) fn note_new_epoch(&self) {
         self.with(|server, _| server.last_announcement = self.now());
-        self.heartbeat_is_due.notify_one();
+        self.heartbeat_signal.notify_one();
     }
 
     /// The channels for registry entries to which this process subscribes.
@@ -35,7 +35,7 @@ impl Registration {
         });
         // In a closed epoch, the next heartbeat comes soon anyway.
         if is_open {
-            self.heartbeat_is_due.notify_one();
+            self.heartbeat_signal.notify_one();
         }
     }
 
@@ -50,13 +50,13 @@ impl Registration {
             server.copies.apply(change, self.now())
         });
         if to_read == PiecesToRead::Urgent {
-            self.pieces_are_missing.notify_one();
+            self.missing_pieces_signal.notify_one();
         }
     }
 
     /// Returns the signal that a published change has left a copy of a manifest without some of its
     /// *pieces*, the texts that list its leases.
-    pub(crate) fn pieces_are_missing(&self) -> Arc<Notify> {
-        Arc::clone(&self.pieces_are_missing)
+    pub(crate) fn missing_pieces_signal(&self) -> Arc<Notify> {
+        Arc::clone(&self.missing_pieces_signal)
     }
 }

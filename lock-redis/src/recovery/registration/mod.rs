@@ -61,9 +61,9 @@ pub(crate) struct Registration {
     /// The quarantine state from the last heartbeat.
     pub(super) quarantine_state: watch::Sender<QuarantineState>,
     /// Makes the background task send a heartbeat at once.
-    pub(super) heartbeat_is_due: Arc<Notify>,
+    pub(super) heartbeat_signal: Arc<Notify>,
     /// Makes the background task complete the copies of other processes' manifests.
-    pieces_are_missing: Arc<Notify>,
+    missing_pieces_signal: Arc<Notify>,
 }
 
 impl Registration {
@@ -77,7 +77,7 @@ impl Registration {
         database: i64,
         keyspace: &Arc<Mutex<Keyspace>>,
     ) -> Option<Self> {
-        let longest_quarantine = config.quarantine()?;
+        let longest_quarantine = config.full_quarantine_length()?;
         let min_quarantine = if config.full_quarantine {
             longest_quarantine.max(SHORTEST_QUARANTINE)
         } else {
@@ -116,8 +116,8 @@ impl Registration {
             round_lock_timeout: config.response_timeout.silence() * ROUND_LOCK_TIMEOUTS,
             majority_responded_at: sync::Mutex::default(),
             quarantine_state: watch::Sender::default(),
-            heartbeat_is_due: Arc::default(),
-            pieces_are_missing: Arc::default(),
+            heartbeat_signal: Arc::default(),
+            missing_pieces_signal: Arc::default(),
         })
     }
 
@@ -140,7 +140,7 @@ impl Registration {
 
     /// Makes this process leave the epoch, so that its responses no longer count and its
     /// connections are replaced. The server may still be in that epoch.
-    pub(crate) fn end(&self, epoch: &Epoch) {
+    pub(crate) fn leave_epoch(&self, epoch: &Epoch) {
         self.with(|server, _| {
             if server.epoch.is_current(epoch.number()) {
                 server.epoch.advance(Phase::Ended);

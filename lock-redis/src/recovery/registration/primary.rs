@@ -47,7 +47,7 @@ impl Registration {
 
     /// When a heartbeat is due so that the replicas keep confirming the primary. `None` without
     /// replicas, or if this process has never used a lock.
-    pub(crate) fn replicas_need_heartbeat(&self) -> Option<Timestamp> {
+    pub(crate) fn heartbeat_due_for_replicas(&self) -> Option<Timestamp> {
         self.with(|server, leases| {
             if !leases.demand.has_used_lock() {
                 return None;

@@ -19,7 +19,7 @@ const OPENING_MARGIN: Duration = Duration::from_secs(2);
 
 impl Registration {
     /// How long the quarantine of a new epoch lasts at least.
-    pub(crate) fn quarantine(&self) -> Duration {
+    pub(crate) fn min_quarantine(&self) -> Duration {
         self.settings.min_quarantine
     }
 
@@ -52,7 +52,7 @@ impl Registration {
 
     /// Waits for the end of any quarantine, even one that awaits other processes. Gives up as soon
     /// as it is known to last beyond `latest`. Otherwise it may wait a little past that time.
-    pub(crate) async fn outlast_quarantine(&self, latest: Timestamp) {
+    pub(crate) async fn wait_for_any_quarantine(&self, latest: Timestamp) {
         // The quarantine's end is known only once the other processes have uploaded the absent
         // ones' manifests.
         let others_are_back = self.with(|server, _| server.epoch.began()) + SHORTEST_QUARANTINE;

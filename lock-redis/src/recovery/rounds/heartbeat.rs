@@ -48,7 +48,7 @@ impl Session<'_> {
         };
 
         if !is_healthy {
-            self.registration.heartbeat_is_due.notify_one();
+            self.registration.heartbeat_signal.notify_one();
         }
     }
 
@@ -56,7 +56,7 @@ impl Session<'_> {
     /// does it, and is sent at once.
     pub(crate) async fn read_missing_pieces(self) {
         if self.copy_manifests().await.is_err() {
-            self.registration.heartbeat_is_due.notify_one();
+            self.registration.heartbeat_signal.notify_one();
         }
     }
 
