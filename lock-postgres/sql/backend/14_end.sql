@@ -33,16 +33,16 @@ END LOOP;
 
 -- Let backup users read the new tables, through `admit_backups` from fence.sql. It would run with
 -- the rights of `owner`, so it is only called if the function's own owner has those rights anyway.
-DECLARE
-    everyone CONSTANT oid := 0;
-    relations CONSTANT oid[] := ARRAY[to_regclass('leasehold.meta'),
+DECLARE -- types are resolved under the caller's `search_path`, hence their schema
+    everyone CONSTANT pg_catalog.oid := 0;
+    relations CONSTANT pg_catalog.oid[] := ARRAY[to_regclass('leasehold.meta'),
         to_regclass('leasehold.claims'), to_regclass('leasehold.clients'),
         to_regclass('leasehold.flushes')];
     is_trusted CONSTANT boolean := EXISTS (SELECT FROM pg_catalog.pg_proc
         WHERE oid = to_regproc('leasehold.admit_backups')
             AND pg_has_role(proowner, owner, 'MEMBER'));
     has_new_objects CONSTANT boolean := new_routines <> '{}' OR NOT relations <@ existing;
-    revocation text;
+    revocation pg_catalog.text;
 BEGIN
     IF is_trusted THEN
         PERFORM leasehold.admit_backups(existing);

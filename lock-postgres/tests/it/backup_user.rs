@@ -289,6 +289,8 @@ async fn script_ignores_and_restores_the_search_path() {
     let script = format!(
         "CREATE FUNCTION public.format(text, text) RETURNS text RETURN 'SELECT 1 / 0';
         CREATE FUNCTION public.format(text, text, name) RETURNS text RETURN 'SELECT 1 / 0';
+        CREATE DOMAIN public.text AS pg_catalog.text CHECK (false);
+        CREATE DOMAIN public.oid AS pg_catalog.oid CHECK (false);
         BEGIN; SET LOCAL search_path = public, pg_catalog; {BACKEND_SQL}"
     );
     session.batch_execute(&script).await.unwrap();
