@@ -5,6 +5,8 @@
 -- The condition `token > 0` only selects the partial index `claims_by_key`.
 
 -- A claim as JSON. A lease that has expired during its minimum hold is shown as released.
+-- `expiry(c)` is when the lease itself expires. `c.ends` is when the claim stops blocking the key,
+-- which is later if a minimum hold outlasts the lease.
 CREATE OR REPLACE FUNCTION leasehold.show(c leasehold.claims, t bigint) RETURNS json
 LANGUAGE sql STABLE AS $$
     SELECT json_build_object(
@@ -23,7 +25,10 @@ BEGIN
         FROM leasehold.live_claims(k, t) AS claim);
 END $$;
 
--- The exclusive lease of a key, or the permits and the limit of its shared leases.
+-- The exclusive lease of a key, the permits of its shared leases, and a limit. That is the greatest
+-- limit of the leases, unless a waiter whose client still polls has a greater one, or they have
+-- none. Then it is that waiter's. `LIMIT 1` needs no order: `acquire` refuses a limit that differs
+-- from the one in use, so such waiters normally agree, and otherwise any of their limits will do.
 CREATE OR REPLACE FUNCTION leasehold.summary(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     hint record := leasehold.locate(k); -- where the scan for the key's open claims starts
@@ -70,8 +75,9 @@ BEGIN
             ORDER BY key LIMIT o.page) AS page);
 END $$;
 
--- The response to a health check. `with_cause` is ignored, but `apply` of version 4 still passes it
--- during an upgrade.
+-- The response to a health check. `now` is the current time, and `quarantine` is how much longer
+-- the quarantine lasts, or 0, both in microseconds. `with_cause` is ignored, but `apply` of version
+-- 4 still passes it during an upgrade.
 CREATE OR REPLACE FUNCTION leasehold.health(now bigint, quarantine bigint, with_cause boolean)
 RETURNS json LANGUAGE plpgsql AS $$
 DECLARE loss record;

@@ -1,8 +1,9 @@
 //! Keeps new locks from a server whose eviction settings have become unsafe.
 //!
-//! Each connection has an [`EvictionWatch`] with a *baseline*: the settings when it was made. At
-//! most once a second, an acquire ([`Link::run_if_fit`]) or a heartbeat reads `INFO memory` and
-//! compares. The baseline is never updated. After a change, the connections are replaced instead.
+//! Each connection has an [`EvictionWatch`] with a *baseline*: the settings when it was made. Once
+//! the last reading is a second old, an acquire ([`Link::run_if_fit`]) or a heartbeat reads
+//! `INFO memory` and compares. The baseline is never updated. After a change, the connections are
+//! replaced instead.
 
 use std::{
     pin::Pin,

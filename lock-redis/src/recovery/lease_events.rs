@@ -66,7 +66,7 @@ impl Process {
     ) -> ReleaseContext {
         self.with(|ProcessState { leases, .. }| {
             if kind == ReleaseKind::Abandon {
-                // `releasing` has done this too, but the grant may have been recorded since.
+                // `begin_release` has done this too, but the grant may have been recorded since.
                 leases.abandon(id);
             }
             leases.finish_release(id, key, reply, || self.runtime.now())

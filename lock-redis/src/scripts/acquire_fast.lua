@@ -6,11 +6,14 @@
 --
 --   lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> <extras> <holder>
 --
--- `released` has the first halves (`short_id`) of earlier ids. The hash `<record>:w` has the
--- waiters by position, with holes where some have left. The set `<record>:t` has the ended ids.
+-- The column `short_id` is the first half of `id`. The column `released` has the short ids of
+-- earlier leases, and no space separates it from `id`. The hash `<record>:w` has the waiters by
+-- position, with holes where some have left. The set `<record>:t` has the ended ids.
 --
--- `record.lua` explains these columns. `{{expiry}}` expands to the first and last index of one, and
--- `{{first hold}}` to one index. Times have a fixed width, and are compared as strings.
+-- `record.lua` explains these columns. `{{expiry}}` expands to two arguments, the first and last
+-- index of that column, and `{{first hold}}` to one index. Times have a fixed width, and are
+-- compared as strings. Arithmetic on strings is deliberate: Lua converts them to numbers, which
+-- saves the calls of `tonumber`.
 --
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   clock.lua  now
@@ -20,8 +23,9 @@ local call, sub, match, format = redis.call, string.sub, string.match, string.fo
 -- The loop runs once. Each `break` falls through to `acquire.lua`, before anything is written.
 repeat
   if not stored then break end
-  -- The claim is `<id> <minimum hold> - <holder>`, and `ARGV[3]` is `lh1 - <epoch id>`. The last
-  -- argument is empty for a single attempt, and `<ticket TTL> <channel>` for a waiter.
+  -- The claim is `<id> <minimum hold> - <holder>`. `ARGV[3]` is `lh1 - <epoch id>`, which has the
+  -- layout of a record's start, so the same indexes apply. The last argument is empty for a single
+  -- attempt, and `<ticket TTL> <channel>` for a waiter.
   local key, claim, ttl, ticket_and_channel = KEYS[1], ARGV[1], ARGV[2], ARGV[4]
 
   local expiry = sub(stored, {{expiry}})
@@ -30,7 +34,9 @@ repeat
     and sub(stored, 1, {{first flag - 1}}) == '{{MAGIC}} '
   if not is_held_in_this_epoch then break end
 
-  -- A released lease may still block the key for its minimum hold. Its id then counts as released.
+  -- `is_released` is about the current lease, not the column `released`: that lease was released,
+  -- but still blocks the key for its minimum hold. Its id then counts among the released ones, so
+  -- the slice extends past that column to include the adjacent `short_id`.
   local is_released = sub(stored, {{hold}}) == '{{HOLD_RELEASED}}'
   local released_ids =
     sub(stored, {{first released}}, is_released and {{last short_id}} or {{last released}})
@@ -54,6 +60,8 @@ repeat
     }
   end
 
+  -- The queue path begins here: the caller is a waiter.
+  --
   -- Any extras must be `[t<expiry of the tombstones>]q<head>.<tail>.<waiters>.0.0`: a queue without
   -- a semaphore limit, and no shared leases.
   local tombstones_extra, head, tail, waiter_count = '', '1', 0, 0

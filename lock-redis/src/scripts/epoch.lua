@@ -13,6 +13,9 @@
 -- Before a new grant, a script calls `grant_blocker`, `ensure_floor` and `enter_epoch`. One that
 -- has freed a key calls `serve_if_open`, which passes the key on to its waiters.
 --
+-- One epoch can have several ids, since the id also changes when the first replica or a backup
+-- connects. `is_same_epoch` tells that from a data loss.
+--
 -- Times are in µs. Rust fills in each `{{placeholder}}` (see `mod.rs`). Names from other files:
 --   record.lua   now_us, NO_EPOCH, cached_floor
 --   queue.lua    waiter_at, drop_queue
@@ -26,8 +29,9 @@ local function grant_blocker(records, epoch_id, epoch_status)
   if epoch_id == NO_EPOCH then return nil end
 
   -- Verifying the id with `INFO` is expensive, so it happens only on request, or if a record has
-  -- another id. Behind a proxy, the id is stored in a key instead. That is always verified, since
-  -- the proxy may keep its connections across a restart.
+  -- another id. `{{stored_epoch_id}}` is a boolean, which is true if `INFO` hides the id, as behind
+  -- a proxy. The id is then stored in a key, and is always verified, since the proxy may keep its
+  -- connections across a restart.
   local must_verify = {{stored_epoch_id}} or epoch_status == '{{VERIFY_EPOCH}}'
   for _, record in ipairs(records) do
     if record.epoch_id ~= epoch_id and record.epoch_id ~= NO_EPOCH then must_verify = true end
@@ -39,8 +43,10 @@ local function grant_blocker(records, epoch_id, epoch_status)
   return 'quarantine', math.max(closed_until, now_us + {{MIN_RETRY_DELAY}})
 end
 
--- Returns whether the token floor exists, the Redis key with a lower bound for fencing tokens. It
--- creates a missing floor if the epoch is open, and caches an existing one for `next_token`.
+-- Returns whether the script may grant, provided that `grant_blocker` has found nothing. Unless the
+-- client runs without quarantine, that takes the token floor, the Redis key with a lower bound for
+-- fencing tokens. This creates a missing floor if the epoch is open, and caches an existing one for
+-- `next_token`.
 --
 -- This detects a flush, which changes no epoch id and closes no connection. No other code creates
 -- the floor, so a flushed server has none, and grants nothing until a heartbeat opens a new epoch.
@@ -50,7 +56,12 @@ local function ensure_floor(epoch_id)
   cached_floor = redis.call('GET', floor_key)
   if cached_floor then return true end
 
-  -- The state is `<epoch id> <start> <closed until, or 0> ...`, or an operator's `open`.
+  -- The state is one of:
+  --
+  --   false                                          the key is missing, as after a flush
+  --   an error table                                 the key can't be read
+  --   `open`                                         an operator has opened the epoch
+  --   `<epoch id> <start> <closed until, or 0> ...`  a heartbeat has written it
   local epoch_state = redis.pcall('GET', EPOCH_KEY)
   if not epoch_state then return false end
 

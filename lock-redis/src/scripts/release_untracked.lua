@@ -50,8 +50,8 @@ if is_released and has_tombstone(record, 'revoked ' .. id) then
   local banned_until = redis.call('ZSCORE', record.key .. ':t', 'revoked ' .. id)
   reply[3] = math.max(banned_until - BAN_MARGIN - now_us, 0)
 elseif reply[1] == {{RELEASE_UNKNOWN_ID}} and epoch_status ~= '' then
-  -- The server may have lost the lease. Reject its reclaim for as long as one can arrive: a new
-  -- epoch waits for the holder for at most `{{unlisted_limit}}`.
+  -- The server may have lost the lease. This tombstone rejects a reclaim of it, but a reclaim that
+  -- arrives after the tombstone has expired can still restore the lease.
   add_tombstones(record, { id }, now_us + {{unlisted_limit}} + {{tombstone_ttl}})
   save_record(record)
 end

@@ -3,6 +3,14 @@
 //! When credentials rotate, the old user loses its privileges or is dropped, but its sessions stay
 //! open. A new login may then have the privileges again, so jobs and elections should retry instead
 //! of ending. `Connection::call` has this decided before it drops the denied connection.
+//!
+//! The user is *fixed* if every connection logs in under the same name, which is the case unless a
+//! `credentials` function provides the login.
+//!
+//! There are two kinds of retries. The mark on the returned error says whether to retry this
+//! *call*. The dialer's `LoginRetries` say whether to retry after a rejected *login*. As a side
+//! effect, this module forbids the latter if a fixed user has lost its privileges. That applies to
+//! all connections of the dialer, until it next connects successfully.
 
 use leasehold::{Error, Timestamp, timeout_at};
 
@@ -11,8 +19,8 @@ use crate::{
     preflight,
 };
 
-/// Marks the `denial` for a retry if a new login may have the privilege that `link` lacks. If the
-/// user is fixed and has lost its privileges, this also ends the retries of rejected logins.
+/// Marks the `denial` for a retry of the call if a new login may have the privilege that `link`
+/// lacks. If the user is fixed and has lost its privileges, this also ends the retries of logins.
 pub(super) async fn decide_on_retry(
     denial: Error,
     link: &mut Link,
@@ -27,7 +35,7 @@ pub(super) async fn decide_on_retry(
         return Retry::Allowed.mark(denial);
     }
 
-    // No other user can replace a fixed one, so a rejected login is final from now on.
+    // No other user can replace a fixed one, so a rejected login is final until one succeeds.
     settings.dialer.login.retries.forbid();
     let retry =
         if may_log_in_again(link, settings).await { Retry::Allowed } else { Retry::Forbidden };

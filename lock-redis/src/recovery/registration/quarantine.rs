@@ -54,7 +54,8 @@ impl Registration {
     /// as it is known to last beyond `latest`. Otherwise it may wait a little past that time.
     pub(crate) async fn wait_for_any_quarantine(&self, latest: Timestamp) {
         // The quarantine's end is known only once the other processes have uploaded the absent
-        // ones' manifests.
+        // ones' manifests. They do so when they return, and every holder that can reach the server
+        // is back within `SHORTEST_QUARANTINE` of the epoch's start (`timing.rs` checks that).
         let others_are_back = self.with(|server, _| server.epoch.began()) + SHORTEST_QUARANTINE;
         if self.wait_until_open(others_are_back).await {
             return;

@@ -31,7 +31,8 @@ local EPOCH_KINDS = { new = 'unknown', back = 'used_later_epoch', kept = 'open_b
 --
 --   text          kind                meaning
 --   <start>       'known'             an earlier heartbeat has returned this start time
---   new           'unknown'           this is the caller's first heartbeat in the epoch
+--   new           'unknown'           this is the caller's first heartbeat in the epoch, or the
+--                                     registry has moved while the epoch was closed
 --   back          'used_later_epoch'  the caller returns from a later epoch on another server
 --   kept <start>  'open_before_move'  it was open before the registry moved to another Cluster slot
 --
@@ -110,7 +111,8 @@ caller.copy = {
   -- What it knows of a registry that was too large to copy, which `fleet.lua` parses.
   report = ARGV[17],
 }
--- In which epoch and when it has read the whole registry. Both are nil if it never has.
+-- In which epoch and when it has read the whole registry. Both are nil unless this is an exact copy
+-- of what it read then, with a manifest for every entry.
 caller.copy.epoch, caller.copy.time = string.match(ARGV[16], '^(%S+) (%d+)$')
 -- How long ago the copy was read, and its lag then (see `lag.lua`). Both may be nil.
 caller.copy.age, caller.copy.lag = string.match(ARGV[23], '^(%d+) (%d+)$')

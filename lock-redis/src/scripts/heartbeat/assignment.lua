@@ -4,6 +4,10 @@
 -- To spare a server that has just started, only one process at a time has that assignment. A reply
 -- names the manifests in `to_reclaim`, and a later heartbeat reports them as done.
 --
+-- In a heartbeat, `main.lua` first calls `record_reclaimed` for that report. While the epoch is
+-- closed, `survey.lua` then calls `read_assignment`, `offer_reclaim` for each process that is ready
+-- if the assignment is available, and `assign_to_caller` if that has put any into `to_reclaim`.
+--
 -- This uses one field of `manifests_key`, which only counts in the epoch that it names:
 --
 --   turn  `<epoch start> <expiry> <time of last progress> <process>`, the assignment
@@ -57,7 +61,9 @@ local function shorten_wait(process, manifest, expiry)
   if has_current_manifest(process, expiry) then
     awaited_until = unlisted_expiry(manifest, expiry)
   else
-    -- The process may have written later manifests, so the time of this one is no bound.
+    -- The process may have written later manifests, so `manifest.written` does not bound how long
+    -- its unlisted leases last. `wait_limit` bounds the wait for them instead. It counts from the
+    -- epoch's start, or from `manifest.written` if that is later.
     awaited_until = math.min(expiry, wait_limit(manifest))
   end
   redis.call('ZADD', awaited_key, string.format('%d', awaited_until), process)

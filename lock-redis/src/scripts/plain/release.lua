@@ -37,8 +37,9 @@ end
 
 if may_forget_id and not lease and not tombstone then return { {{RELEASE_UNKNOWN_ID}}, now } end
 
--- Release without a trace, by deleting the key's last token (`:plain`) too. Later tokens are still
--- greater, since they are times. A token that is ahead of the clock takes the ordinary path.
+-- Release without a trace, by deleting the key's last token (`:plain`) too. The token floor, which
+-- the grant has raised, keeps later tokens greater. A token that is ahead of the clock takes the
+-- ordinary path.
 if may_forget_id and state == 'held' and lease.token < now then
   redis.call('DEL', key, companion_prefix(key) .. ':plain')
   return now

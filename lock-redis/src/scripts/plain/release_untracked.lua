@@ -44,7 +44,7 @@ local needs_ban = ban_ms > redis.call('PTTL', tombstone_key)
 if needs_ban then
   redis.call('PEXPIRE', tombstone_key, ban_ms)
 elseif epoch_status ~= '' and outcome == {{RELEASE_LOST}} then
-  -- The server may have lost the lease. Reject its reclaim for as long as one can arrive.
+  -- The server may have lost the lease. The tombstone rejects a reclaim of it until it expires.
   redis.call('PEXPIRE', tombstone_key, to_ms({{unlisted_limit}} + {{tombstone_ttl}}))
 end
 
