@@ -12,7 +12,6 @@ use redis::{
 };
 use tokio::sync::mpsc;
 
-use super::socket::Socket;
 use crate::watch;
 
 /// Signals that a connection is obsolete: the server has closed it, its executor is gone, or
@@ -24,8 +23,8 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    pub(crate) fn new(socket: &Socket, moved: Moved) -> Self {
-        Self { closed: socket.closed.clone(), moved }
+    pub(super) const fn new(closed: Closed, moved: Moved) -> Self {
+        Self { closed, moved }
     }
 
     pub(crate) fn has_ended(&self) -> bool {

@@ -10,9 +10,6 @@ use std::{
 
 use leasehold::Timestamp;
 
-use super::{epoch::Epoch, multiplexed::Connection};
-use crate::scripts::constants::VERIFY_EPOCH;
-
 /// How often a script checks that the server is still in the epoch that this connection knows. A
 /// connection always leads to the same process, so only a demotion and a promotion within this
 /// interval could go unnoticed.
@@ -33,23 +30,9 @@ impl EpochCheck {
     }
 
     /// If a check is due, schedules the next one and returns true.
-    fn claim_if_due(&self, now: Timestamp) -> bool {
+    pub(super) fn claim_if_due(&self, now: Timestamp) -> bool {
         let next_due = (now + CHECK_INTERVAL).as_nanos();
         let advance_if_due = |due| (due <= now.as_nanos()).then_some(next_due);
         self.due_nanos.try_update(Relaxed, Relaxed, advance_if_due).is_ok()
-    }
-}
-
-impl Connection {
-    /// The quarantine argument for a script that grants locks. It is usually
-    /// [`Epoch::quarantine_arg`]. In an open epoch, one caller per interval gets [`VERIFY_EPOCH`]
-    /// instead, which makes its script check that the server is still in that epoch.
-    pub(crate) fn quarantine_or_check(&self, epoch: &Epoch, now: Timestamp) -> String {
-        let quarantine = epoch.quarantine_arg();
-        let is_open = quarantine.is_empty();
-        if is_open && epoch.is_tracked() && self.epoch_check().claim_if_due(now) {
-            return VERIFY_EPOCH.to_owned();
-        }
-        quarantine
     }
 }

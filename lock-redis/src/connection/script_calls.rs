@@ -5,8 +5,6 @@
 //! keys that its script needs, such as the one with the epoch's state, and the *token floor*,
 //! which keeps tokens growing after a lock's record was deleted.
 
-use std::sync::Arc;
-
 use futures::future::BoxFuture;
 use leasehold::{Error, Result};
 use redis::{Arg, Cmd, RedisError, RedisWrite as _, ServerErrorKind, Value};
@@ -15,34 +13,7 @@ use super::{
     multiplexed::Connection,
     uploads::{UploadDecision, Uploads},
 };
-use crate::{
-    error,
-    key::Keyspace,
-    scripts::{Dialect, Op, Scripts},
-};
-
-/// The scripts of one connection, and which of them its server has.
-pub(super) struct ScriptState {
-    scripts: Arc<Scripts>,
-    /// Indexed by [`Op`].
-    uploads: [Uploads; Op::COUNT],
-    /// In a Cluster, provides the Redis keys that script calls must declare.
-    cluster_keyspace: Option<Keyspace>,
-}
-
-impl ScriptState {
-    pub(super) fn new(scripts: Arc<Scripts>, cluster_keyspace: Option<Keyspace>) -> Self {
-        Self { scripts, uploads: Default::default(), cluster_keyspace }
-    }
-
-    pub(super) fn dialect(&self) -> Dialect {
-        self.scripts.dialect
-    }
-
-    const fn uploads_of(&self, op: Op) -> &Uploads {
-        &self.uploads[op as usize]
-    }
-}
+use crate::{error, scripts::Op};
 
 impl Connection {
     /// Runs a script. Unlike [`run_once`](Self::run_once), this retries if the server lacks it.

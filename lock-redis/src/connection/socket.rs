@@ -16,7 +16,11 @@ use futures::future::{AbortHandle, Abortable, BoxFuture, abortable};
 use leasehold::Runtime;
 use tokio::sync::mpsc;
 
-use super::{commands::Commands, ended::Closed, subtasks::run_until_one_completes};
+use super::{
+    commands::Commands,
+    ended::{Closed, Ended, Moved},
+    subtasks::run_until_one_completes,
+};
 
 type Job = BoxFuture<'static, ()>;
 
@@ -50,6 +54,11 @@ impl Socket {
             run_until_one_completes([pin!(io), pin!(hosting), pin!(watchdog)]).await;
         }));
         Self { commands, closed, hosted }
+    }
+
+    /// Returns a signal that this socket has closed, or that its server has `moved`.
+    pub(crate) fn ended(&self, moved: Moved) -> Ended {
+        Ended::new(self.closed.clone(), moved)
     }
 
     /// Runs `job` in the socket's task, after any earlier one has finished. Its commands and

@@ -23,7 +23,7 @@ use super::{
     link::Link,
     outage::{ConnectionId, OutageLog},
 };
-use crate::watch as watch_channel;
+use crate::watch;
 
 /// How often an attempt reports that it is still running. On a slow server, connecting can take
 /// arbitrarily long.
@@ -43,7 +43,7 @@ pub(super) struct Reconnector {
 /// A handle to a connection attempt and its result.
 #[derive(Clone, Debug)]
 pub(super) struct Attempt {
-    pub(super) progress: watch_channel::Receiver<Progress>,
+    pub(super) progress: watch::Receiver<Progress>,
     last_error: Arc<Mutex<Option<Error>>>,
 }
 
@@ -59,7 +59,7 @@ struct AttemptTask {
     kind: AttemptKind,
     dialing: Dialing,
     last_error: Arc<Mutex<Option<Error>>>,
-    progress: watch_channel::Sender<Progress>,
+    progress: watch::Sender<Progress>,
 }
 
 /// Only reconnects are counted in the metrics.
@@ -104,8 +104,7 @@ impl Reconnector {
         last_error: Option<Error>,
     ) -> Attempt {
         let runtime = self.connector.runtime();
-        let (progress, receiver) =
-            watch_channel::channel(Progress::Running { reported_at: runtime.now() });
+        let (progress, receiver) = watch::channel(Progress::Running { reported_at: runtime.now() });
         let last_error = Arc::new(Mutex::new(last_error));
         let attempt = Attempt { progress: receiver, last_error: Arc::clone(&last_error) };
 
@@ -118,7 +117,7 @@ impl Reconnector {
 
 impl Attempt {
     pub(super) fn succeeded(link: Link) -> Self {
-        let (_sender, progress) = watch_channel::channel(Progress::Ended(Ok(link)));
+        let (_sender, progress) = watch::channel(Progress::Ended(Ok(link)));
         Self { progress, last_error: Arc::default() }
     }
 

@@ -1,12 +1,11 @@
 //! Keeps new locks from a server whose eviction settings have become unsafe.
 //!
 //! Each connection has an [`EvictionWatch`] with a *baseline*: the settings when it was made. Once
-//! the last reading is a second old, an acquire ([`Link::run_if_fit`]) or a heartbeat reads
+//! the last reading is a second old, an acquire (`Link::run_if_fit`) or a heartbeat reads
 //! `INFO memory` and compares. The baseline is never updated. After a change, the connections are
 //! replaced instead.
 
 use std::{
-    pin::Pin,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
@@ -15,10 +14,9 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, Shared, WeakShared},
 };
-use leasehold::{__internal::Mutex, Effect, Error, Result, Timestamp, observe};
+use leasehold::{__internal::Mutex, Error, Result, Timestamp, observe};
 use redis::Value;
 
-use super::link::Link;
 use crate::{
     config::UnsafeSettings,
     connection::Connection,
@@ -36,7 +34,7 @@ pub(super) struct EvictionWatch {
     /// Whether the application accepts a server with unsafe settings.
     on_unsafe: UnsafeSettings,
     /// The error for new locks, if the baseline is unsafe.
-    rejection: Option<Error>,
+    pub(super) rejection: Option<Error>,
     /// When the next check is due, on the local clock.
     next_check_nanos: AtomicU64,
     latest_read: Mutex<Option<LatestRead>>,
@@ -60,68 +58,6 @@ pub(super) enum SettingsChange {
     ToUnsafe(Error),
 }
 
-impl Link {
-    /// Runs an operation that is safe only if the server is *fit*: it evicts no key that is in use.
-    /// If a check of the settings is due at `now`, it is made in the same round trip.
-    pub(crate) async fn run_if_fit<T>(
-        &self,
-        now: Timestamp,
-        operation: Pin<&mut impl Future<Output = Result<T>>>,
-    ) -> Result<T> {
-        if self.eviction().rejection.is_none() && !self.eviction().is_check_due(now) {
-            return operation.await;
-        }
-        // Boxed, so that it does not enlarge the future of every operation.
-        Box::pin(self.check_and_run(now, operation)).await
-    }
-
-    /// Runs an operation while the settings are reread. It does not run if they were already
-    /// unsafe, and fails if they have become unsafe.
-    async fn check_and_run<T>(
-        &self,
-        now: Timestamp,
-        operation: Pin<&mut impl Future<Output = Result<T>>>,
-    ) -> Result<T> {
-        let checking = self.check_in_background(now);
-        if let Some(rejection) = &self.eviction().rejection {
-            return Err(match checking.await? {
-                SettingsChange::Unchanged => rejection.clone(),
-                SettingsChange::ToUnsafe(new_rejection) => new_rejection,
-                SettingsChange::ToSafe => unavailable("the server is fit again: reconnecting"),
-            });
-        }
-
-        let (change, result) = futures::future::join(checking, operation).await;
-        let response = result?;
-        match change {
-            Ok(SettingsChange::Unchanged | SettingsChange::ToSafe) => Ok(response),
-            // The operation has run, but its result can't be relied on.
-            Ok(SettingsChange::ToUnsafe(error)) | Err(error) => {
-                Err(error.with_effect(Effect::Unknown))
-            }
-        }
-    }
-
-    fn check_in_background(&self, now: Timestamp) -> BoxFuture<'_, Result<SettingsChange>> {
-        self.in_background(|link| async move { link.check_settings(now).await })
-    }
-
-    /// Rereads the server's settings if a check is due. If they have changed, all connections are
-    /// replaced. The new ones get the scripts that suit the settings, and reclaim the leases of
-    /// this process with them.
-    pub(super) async fn check_settings(&self, now: Timestamp) -> Result<SettingsChange> {
-        let change = self.eviction().check(self, now).await?;
-        if !matches!(change, SettingsChange::Unchanged) {
-            if let Some(registration) = self.registration() {
-                // The next connection then enters the epoch again, as if it were new.
-                registration.leave_epoch(&self.epoch());
-            }
-            self.server().address.reconnect();
-        }
-        Ok(change)
-    }
-}
-
 impl EvictionWatch {
     pub(super) fn new(baseline: Facts, on_unsafe: UnsafeSettings, now: Timestamp) -> Self {
         // If the server hides its eviction policy, a check would show nothing.
@@ -136,12 +72,16 @@ impl EvictionWatch {
         }
     }
 
-    fn is_check_due(&self, now: Timestamp) -> bool {
+    pub(super) fn is_check_due(&self, now: Timestamp) -> bool {
         now.as_nanos() >= self.next_check_nanos.load(Relaxed)
     }
 
     /// Compares the current settings with the baseline, if a check is due at `now`.
-    async fn check(&self, connection: &Connection, now: Timestamp) -> Result<SettingsChange> {
+    pub(super) async fn check(
+        &self,
+        connection: &Connection,
+        now: Timestamp,
+    ) -> Result<SettingsChange> {
         if !self.is_check_due(now) {
             return Ok(SettingsChange::Unchanged);
         }

@@ -1,13 +1,9 @@
-//! The state that all connections to a server share, and the [`Connector`]'s access to it.
+//! The state that all connections to a server share.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::{Arc, atomic::AtomicBool};
 
 use leasehold::{__internal::Mutex, Timestamp};
 
-use super::connector::Connector;
 use crate::{
     connection::{Address, ServerClock},
     key::Keyspace,
@@ -38,24 +34,5 @@ impl ServerState {
     pub(super) fn compare_clocks(&self, sent: Timestamp, server_time: u64) {
         let process = &self.process;
         self.clock.compare(sent, process.runtime.clock(), server_time, &process.revocations);
-    }
-}
-
-impl Connector {
-    /// Whether an attempt has found the server slowly loading its data, and none has succeeded
-    /// since.
-    pub(crate) fn awaits_loading(&self) -> bool {
-        self.server().is_loading.load(Ordering::Relaxed)
-    }
-
-    /// Sets the hash tag of this Cluster node's own keys. The node must own the slot of `number`.
-    pub(crate) fn set_hash_tag(&self, number: usize) {
-        let mut keyspace = self.server().keyspace.lock();
-        *keyspace = keyspace.on_node(number);
-    }
-
-    /// Whether records without a Redis TTL were written in bulk since this was last called.
-    pub(super) fn take_wrote_in_bulk(&self) -> bool {
-        self.server().wrote_in_bulk.swap(false, Ordering::Relaxed)
     }
 }

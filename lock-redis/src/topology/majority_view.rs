@@ -15,7 +15,7 @@ use futures::stream::FuturesUnordered;
 use leasehold::{Result, Timestamp};
 
 use super::{
-    cluster::{Cluster, State},
+    cluster::{Cluster, MajorityView, State},
     fan_out::FanOut,
     report::{self, Report},
 };
@@ -26,22 +26,6 @@ use crate::{
 
 /// How long after its vote in a failover a primary may learn the result.
 const ELECTION_TIME: Duration = Duration::from_secs(2);
-
-/// What a majority of the primaries last reported about a shard.
-pub(super) struct MajorityView {
-    /// The node id of the shard's primary.
-    primary_id: String,
-    /// How many of the shard's replicas have not failed.
-    pub(super) replicas: usize,
-    /// When the last query was sent that confirmed this view.
-    confirmed_at: Timestamp,
-    /// When the slot maps were requested. Later queries asked only for the epochs.
-    maps_read_at: Timestamp,
-    /// The greatest epoch in those maps.
-    epoch: u64,
-    /// When maps with that epoch were first requested.
-    epoch_first_read_at: Timestamp,
-}
 
 /// The result of asking the primaries for their epochs.
 enum EpochPoll {

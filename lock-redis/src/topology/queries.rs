@@ -13,11 +13,15 @@ use std::{future::ready, time::Duration};
 use futures::{
     FutureExt as _, Stream, StreamExt as _, future::select_ok, stream::FuturesUnordered,
 };
-use leasehold::{__internal::timeout, Result, Timestamp, observe};
+use leasehold::{__internal::timeout, Result, observe};
 use leasehold_net::{DIAL_INTERVAL, PROMPT_REACTION};
 use redis::ConnectionAddr;
 
-use super::{cluster::Cluster, fan_out::FanOut, report::Report};
+use super::{
+    cluster::{Cluster, DiscoveryConnection},
+    fan_out::FanOut,
+    report::Report,
+};
 use crate::{
     connection::{Commands, Socket},
     error::unavailable,
@@ -37,13 +41,6 @@ const RESPONSE_TIMEOUTS_PER_QUERY: u32 = 11;
 
 /// Of a primary's connections for locks (its *lanes*), the one that queries use.
 const FIRST_LANE: usize = 0;
-
-/// A connection that was opened to read the slot map, and is reused for that.
-pub(super) struct DiscoveryConnection {
-    address: ConnectionAddr,
-    socket: Socket,
-    until: Timestamp,
-}
 
 impl Cluster {
     /// Queries one node, on a new connection that is not kept.

@@ -13,7 +13,10 @@ mod stall;
 
 use std::{
     fmt,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -168,6 +171,23 @@ impl Connector {
 
     pub(super) fn server(&self) -> &ServerState {
         &self.0.server
+    }
+
+    /// Whether an attempt has found the server slowly loading its data, and none has succeeded
+    /// since.
+    pub(crate) fn awaits_loading(&self) -> bool {
+        self.server().is_loading.load(Ordering::Relaxed)
+    }
+
+    /// Sets the hash tag of this Cluster node's own keys. The node must own the slot of `number`.
+    pub(crate) fn set_hash_tag(&self, number: usize) {
+        let mut keyspace = self.server().keyspace.lock();
+        *keyspace = keyspace.on_node(number);
+    }
+
+    /// Whether records without a Redis TTL were written in bulk since this was last called.
+    pub(super) fn take_wrote_in_bulk(&self) -> bool {
+        self.server().wrote_in_bulk.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn dialer(&self) -> &Dialer {

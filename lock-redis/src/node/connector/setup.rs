@@ -26,7 +26,7 @@ use super::{
     redial::{OnTimeout, Redial},
 };
 use crate::{
-    connection::{Connection, Ended, Messages, Moved, Socket},
+    connection::{Connection, Messages, Moved, Socket},
     error,
     info::ServerInfo,
     node::{link::Link, send_queue::SendQueue},
@@ -84,7 +84,7 @@ impl Connector {
             }
 
             // Admit.
-            let ended = Ended::new(&socket, moved);
+            let ended = socket.ended(moved);
             let keyspace = server.keyspace.lock().clone();
             let connection_with = |scripts| {
                 Connection::new(

@@ -1,25 +1,19 @@
-//! Packs the operations that the sender has selected into script calls, and starts those calls.
+//! Packs the operations that the sender has selected into script calls.
 //!
 //! Consecutive acquires and releases form a *group*, which is one call of `group.lua`. Any other
-//! operation is sent alone, as a call of its own script. The entry point is
-//! [`Sender::send_until_barrier`].
+//! operation is sent alone, as a call of its own script. The entry point is [`Packer`].
 
-use std::{collections::VecDeque, sync::atomic::Ordering, task::Context, vec};
+use std::{collections::VecDeque, vec};
 
-use futures::{
-    FutureExt as _,
-    future::{MaybeDone, maybe_done},
-};
+use futures::future::MaybeDone;
 use leasehold::Timestamp;
 
 use super::{
     backlog::{Backlog, Entry, Packing},
-    group,
     operation::{Operation, ResponseFuture},
-    sender::Sender,
     window::{Load, MAX_LIGHT_LOAD},
 };
-use crate::{args::Record, scripts::Op};
+use crate::scripts::Op;
 
 /// A script call that is queued on the socket or awaits its response.
 pub(super) struct ScriptCall<'a> {
@@ -36,7 +30,7 @@ pub(super) struct ScriptCall<'a> {
 }
 
 /// Divides a sequence of operations into script calls.
-struct Packer {
+pub(super) struct Packer {
     entries: vec::IntoIter<Entry>,
     group_size: usize,
     /// `group.lua` is only for an open epoch, so during a quarantine every operation is sent alone.
@@ -44,110 +38,13 @@ struct Packer {
 }
 
 /// The operations for one script call.
-enum Packed {
+pub(super) enum Packed {
     Group(Vec<Operation>),
     Alone(Operation),
 }
 
-impl Sender {
-    /// Starts the calls for these entries, and appends them to `in_flight`. Stops after a
-    /// [barrier](ScriptCall::is_barrier), and returns the entries behind it.
-    pub(super) fn send_until_barrier<'a>(
-        &'a self,
-        entries: Vec<Entry>,
-        in_flight: &mut VecDeque<ScriptCall<'a>>,
-        context: &mut Context<'_>,
-    ) -> Vec<Entry> {
-        let now = self.connection.runtime().now();
-        let epoch = self.connection.epoch();
-        let is_epoch_open = epoch.is_open();
-
-        if self.connection.is_broken() {
-            self.backlog.record_unsent(entries.len());
-            let error = self.connection.why_unsent();
-            entries.into_iter().for_each(|entry| entry.operation.fail(error.clone()));
-            return Vec::new();
-        }
-
-        let mut packer = Packer::new(entries, self.backlog.max_group_size, is_epoch_open);
-        while let Some(packed) = packer.next_call(&self.backlog) {
-            let mut call = match packed {
-                Packed::Group(group) => self.group_call(group, epoch.record_head(), now, in_flight),
-                Packed::Alone(operation) => self.single_call(operation, now, in_flight),
-            };
-            let _sent_by_its_first_poll = call.response.poll_unpin(context);
-
-            let is_barrier = call.is_barrier;
-            in_flight.push_back(call);
-            if is_barrier {
-                return packer.entries.collect();
-            }
-        }
-        Vec::new()
-    }
-
-    fn single_call(
-        &self,
-        operation: Operation,
-        sent: Timestamp,
-        in_flight: &VecDeque<ScriptCall<'_>>,
-    ) -> ScriptCall<'_> {
-        let is_barrier = match &operation {
-            Operation::Release(release, _) => !self.connection.has_script(release.op()),
-            Operation::Acquire(..) | Operation::Script(..) => false,
-        };
-        let response = maybe_done(operation.send(&self.connection, &self.server, sent));
-
-        let operations = vec![operation];
-        let load = load_with(&operations, in_flight);
-        ScriptCall { operations, packing: Packing::Alone, sent, response, is_barrier, load }
-    }
-
-    fn group_call(
-        &self,
-        mut operations: Vec<Operation>,
-        record_head: &str,
-        sent: Timestamp,
-        in_flight: &VecDeque<ScriptCall<'_>>,
-    ) -> ScriptCall<'_> {
-        // Releases go first, so that an acquire in the same group finds a released key free.
-        move_to_end(&mut operations, |operation| !operation.is_release());
-
-        let in_bulk = self.should_write_in_bulk(&operations);
-        let op = if in_bulk { Op::GroupInBulk } else { Op::Group };
-        // Several acquires in bulk create records without a Redis TTL, which `node/sweep.rs` must
-        // then look for.
-        let acquires = operations.iter().filter(|operation| !operation.is_release()).count();
-        self.server.wrote_in_bulk.fetch_or(in_bulk && acquires > 1, Ordering::Relaxed);
-
-        let channel = &self.server.process.channel;
-        let response =
-            maybe_done(group::send(&operations, op, &self.connection, record_head, channel, sent));
-        let is_barrier =
-            !self.connection.has_script(op) && operations.iter().any(Operation::is_release);
-        let load = load_with(&operations, in_flight);
-        ScriptCall { operations, packing: Packing::Grouped, sent, response, is_barrier, load }
-    }
-
-    /// Whether a group reads and writes all its records with single commands, such as `MGET`. That
-    /// pays off only if most of the records are deleted on release.
-    fn should_write_in_bulk(&self, group: &[Operation]) -> bool {
-        if !self.allows_bulk || group.len() <= 1 {
-            return false;
-        }
-
-        let has_quarantine = self.server.registration.is_some();
-        let is_deleted_on_release = |operation: &&Operation| match operation {
-            Operation::Acquire(acquiring, _) => has_quarantine && acquiring.args.needs_no_record(),
-            Operation::Release(release, _) => matches!(release.record, Record::AsGranted(_)),
-            Operation::Script(..) => false,
-        };
-        group.iter().filter(is_deleted_on_release).count() * 2 > group.len()
-    }
-}
-
 impl Packer {
-    fn new(mut entries: Vec<Entry>, max_group_size: usize, is_epoch_open: bool) -> Self {
+    pub(super) fn new(mut entries: Vec<Entry>, max_group_size: usize, is_epoch_open: bool) -> Self {
         // An `Operation::Script` is sent alone, and would split a group. It may be overtaken, so it
         // moves to the end. Renewals are urgent, and keep their place.
         move_to_end(&mut entries, |entry| match &entry.operation {
@@ -163,7 +60,7 @@ impl Packer {
 
     /// Takes the operations for the next call. Those whose callers are gone are dropped, and
     /// reported to `backlog`.
-    fn next_call(&mut self, backlog: &Backlog) -> Option<Packed> {
+    pub(super) fn next_call(&mut self, backlog: &Backlog) -> Option<Packed> {
         let mut group = Vec::new();
         loop {
             let next_is_grouped = self.next_is_grouped();
@@ -184,6 +81,11 @@ impl Packer {
         }
     }
 
+    /// The entries that are in no call yet.
+    pub(super) fn into_remaining(self) -> Vec<Entry> {
+        self.entries.collect()
+    }
+
     fn next_is_grouped(&self) -> bool {
         let next = self.entries.as_slice().first();
         self.is_epoch_open && next.is_some_and(|entry| entry.packing == Packing::Grouped)
@@ -191,7 +93,7 @@ impl Packer {
 }
 
 /// The load on the connection once these operations have joined the calls in flight.
-fn load_with(operations: &[Operation], in_flight: &VecDeque<ScriptCall<'_>>) -> Load {
+pub(super) fn load_with(operations: &[Operation], in_flight: &VecDeque<ScriptCall<'_>>) -> Load {
     // Each call has at least one operation, so further calls can't change the result.
     let calls_ahead = in_flight.iter().take(MAX_LIGHT_LOAD);
     let operations_ahead: usize = calls_ahead.map(|call| call.operations.len()).sum();
@@ -200,7 +102,7 @@ fn load_with(operations: &[Operation], in_flight: &VecDeque<ScriptCall<'_>>) -> 
 
 /// Stably moves the items for which `goes_last` holds to the end. They are usually there already,
 /// and checking that first avoids the sort's allocation.
-fn move_to_end<T>(all: &mut [T], goes_last: impl Fn(&T) -> bool) {
+pub(super) fn move_to_end<T>(all: &mut [T], goes_last: impl Fn(&T) -> bool) {
     if !all.is_sorted_by_key(&goes_last) {
         all.sort_by_key(goes_last);
     }

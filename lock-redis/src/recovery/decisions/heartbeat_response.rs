@@ -211,7 +211,7 @@ fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Regist
             server.copies.record_summary(read_from, until, heartbeat.sent);
         }
         Registry::Entries { entries, lag } if heartbeat.reads_registry => {
-            server.copies.replace(entries, lag, heartbeat.sent, &server.last_heartbeat);
+            server.replace_copies(entries, lag, heartbeat.sent);
         }
         Registry::Entries { .. } => {}
     }

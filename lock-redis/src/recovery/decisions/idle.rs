@@ -173,7 +173,7 @@ impl IdleRead {
             // Only a closed epoch extends its entries by a lag, and this one is open.
             let lag = Duration::ZERO;
             let entries = entries.collect();
-            cx.server.copies.replace(entries, lag, self.start, &cx.server.last_heartbeat);
+            cx.server.replace_copies(entries, lag, self.start);
         }
         IdleStep::Done
     }

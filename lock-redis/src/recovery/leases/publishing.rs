@@ -7,8 +7,6 @@
 //!
 //! A [`Listing`] is one lease as a manifest has it.
 
-use std::collections::BTreeMap;
-
 use leasehold::{LeaseId, Timestamp};
 
 use super::{
@@ -27,38 +25,6 @@ pub(crate) enum ManifestGap {
     Replication,
     /// The manifest lacks a grant, a change or a release.
     Change,
-}
-
-/// The shards whose stored manifest may be wrong although no held lease has changed, as when it
-/// lists a released one.
-#[derive(Debug, Default)]
-pub(super) struct StaleManifests(BTreeMap<usize, Rewrite>);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rewrite {
-    Due,
-    InFlight,
-}
-
-impl StaleManifests {
-    pub(super) fn mark(&mut self, shard: usize) {
-        self.0.insert(shard, Rewrite::Due);
-    }
-
-    fn begin_rewrite(&mut self, shard: usize) {
-        self.0.entry(shard).and_modify(|rewrite| *rewrite = Rewrite::InFlight);
-    }
-
-    /// A manifest that was marked again during its rewrite stays stale.
-    fn finish_rewrite(&mut self, shard: usize) {
-        if self.0.get(&shard) == Some(&Rewrite::InFlight) {
-            self.0.remove(&shard);
-        }
-    }
-
-    fn contains(&self, shard: usize) -> bool {
-        self.0.contains_key(&shard)
-    }
 }
 
 /// The leases that can no longer count on the replicas' registry entry.

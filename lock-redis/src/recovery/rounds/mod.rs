@@ -11,6 +11,7 @@ mod heartbeat;
 mod operation;
 mod orphan;
 mod report;
+mod send;
 mod session;
 
 pub(crate) use session::Session;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{LeaseId, observe};
 
-use super::session::send_on;
+use super::send::send_on;
 use crate::{
     connection::Connection,
     recovery::decisions::Request,

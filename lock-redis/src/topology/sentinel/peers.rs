@@ -10,7 +10,7 @@ use std::time::Duration;
 use leasehold::Result;
 use redis::{RedisResult, Value, from_redis_value_ref};
 
-use super::response::{Fields, millis};
+use super::fields::{Fields, millis};
 use crate::{error, info::field, reply};
 
 /// A starting Sentinel treats the peers in its configuration file as just seen. It has read that
