@@ -48,7 +48,7 @@ fn in_a_browser_a_busy_workers_fault_is_within_two_screens() {
 fn in_a_browser_the_summary_links_to_its_rows() {
     with_page(&busy_failure().html(), |browser| {
         assert!(!is_on_screen(browser, FIRST_RED_CELL));
-        click_element(browser, "[...$('rows').children].find(link => /commit/.test(link.text))");
+        click_element(browser, "[...$('rows').children].find(link => /'s commit/.test(link.text))");
         assert!(is_on_screen(browser, FIRST_RED_CELL));
 
         let links = browser.eval_f64("document.querySelectorAll('#story a').length");
