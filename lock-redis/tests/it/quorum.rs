@@ -16,8 +16,8 @@ use leasehold::{
 use leasehold_redis::{PlainRedis, RedisBackend, RedisQuorum as _};
 
 use crate::support::{
-    RedisServer, Relay, defaults, eventually, exclusive, expect_granted, id, key, runtime, ttl_ms,
-    without_recovery,
+    RedisServer, Relay, defaults, eventually, exclusive, expect_granted, id, key, registered_count,
+    runtime, ttl_ms, without_recovery,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -343,9 +343,13 @@ async fn shutdown_needs_a_sign_off_from_only_a_majority() {
         let connecting = servers.iter().map(|server| defaults(server.url()).connect());
         let nodes = futures::future::try_join_all(connecting).await.unwrap();
         let locker = Locker::new(QuorumBackend::new(nodes).unwrap());
-        for _ in 0..3 {
-            locker.acquire("k").await.unwrap().finish().await.unwrap();
-        }
+
+        // A grant does not wait for the last node, and a node without an entry needs no sign-off.
+        let guard = locker.acquire("k").await.unwrap();
+        let is_registered = |server| registered_count(server) == 1;
+        eventually("all nodes register the process", async || servers.iter().all(is_registered))
+            .await;
+        guard.finish().await.unwrap();
 
         servers[..stopped].iter_mut().for_each(RedisServer::kill);
         let report = locker.shutdown(Duration::from_secs(2)).await;

@@ -5,11 +5,9 @@ use std::time::Duration;
 use leasehold::{ContentionReason, LockBackend as _, Locker, backend::TryAcquire};
 
 use super::config;
-use crate::support::{RedisServer, eventually, exclusive, expect_granted, runtime};
-
-fn registered_count(server: &RedisServer) -> i64 {
-    server.command(&["ZCARD", "lh:here"]).int()
-}
+use crate::support::{
+    RedisServer, eventually, exclusive, expect_granted, registered_count, runtime,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_process_sends_at_most_15_commands_in_30_s() {

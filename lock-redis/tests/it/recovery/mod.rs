@@ -23,7 +23,8 @@ use leasehold::{
 use leasehold_redis::{RedisBackend, RedisConfig};
 
 use crate::support::{
-    RedisServer, defaults, expect_granted, expect_held, id, key, process::Process, ttl_ms,
+    RedisServer, defaults, expect_granted, expect_held, id, key, process::Process,
+    registered_count, ttl_ms,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -52,11 +53,6 @@ async fn wait_out_quarantine(backend: &RedisBackend) -> Duration {
     let acquired = backend.acquire(&lease("free", 1), started + SECOND * 90).await.unwrap();
     assert!(matches!(acquired, Acquire::Granted(_)), "{acquired:?}");
     backend.runtime().now().since(started)
-}
-
-/// Returns the number of processes in the server's registry.
-fn registered_count(server: &RedisServer) -> usize {
-    server.command(&["ZRANGE", "lh:here", "0", "-1"]).list().len()
 }
 
 /// Asserts that the key is held by a lease, as opposed to being blocked by a quarantine.
