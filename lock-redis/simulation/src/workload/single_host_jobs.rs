@@ -62,8 +62,11 @@ impl Worker {
             true => self.locker.lock(&mark).label("job-check"),
             false => self.locker.read(&mark).label("job-mark 1"),
         };
-        let leftovers =
-            [self.locker.lock(&name), leftover].map(|request| request.ttl(Duration::from_secs(1)));
+        // It outlasts the job's lock, or the next host would never meet it.
+        let leftovers = [
+            self.locker.lock(&name).ttl(Duration::from_secs(1)),
+            leftover.ttl(Duration::from_secs(2)),
+        ];
         let Ok(_expiring) = try_join_all(leftovers).await else { return };
 
         let needed_until = self.now() + HOUR + MARK_RETENTION;
