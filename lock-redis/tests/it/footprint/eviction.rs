@@ -100,6 +100,13 @@ async fn connect_rejects_eviction_policies_that_cannot_be_made_safe() {
 
 /// Abandons some leases, and asserts that an idle process sweeps the expired ones.
 async fn assert_sweeps(url: String, servers: &[&RedisServer]) {
+    let set_acl = |rule| {
+        for server in servers {
+            server.command(&["ACL", "SETUSER", "default", rule]);
+        }
+    };
+    // Otherwise the holder's own first sweep may come after its leases have expired.
+    set_acl("-scan");
     let crashed = config(url.clone()).connect().await.unwrap();
     for number in 0..20 {
         let brief = AcquireRequest::new(key(&format!("k{number}")), id(), ttl_ms(50));
@@ -117,6 +124,7 @@ async fn assert_sweeps(url: String, servers: &[&RedisServer]) {
     );
     assert!(left().len() > 20);
 
+    set_acl("+scan");
     let _idle = config(url).connect().await.unwrap();
     eventually("only the live lease is left", async || left() == ["lh:{live}"]).await;
 }
