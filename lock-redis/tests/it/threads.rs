@@ -8,7 +8,7 @@ use std::{cell::Cell, sync::Arc, thread};
 use futures::executor::block_on;
 use leasehold::{Guard, wrap::QuorumBackend};
 
-use crate::support::{RedisServer, defaults, lenient_locker};
+use crate::support::{RedisServer, defaults, lenient_locker, registered_count};
 
 async fn two_clients() -> (RedisServer, cases::Clients) {
     let server = RedisServer::start();
@@ -44,7 +44,7 @@ fn thread_that_drops_the_last_guard_deregisters_before_exit() {
     }
 
     let server = RedisServer::start();
-    let registered = || server.command(&["ZCARD", "lh:here"]);
+    let registered = || registered_count(&server);
     let empty = registered();
 
     for dispose in [drop_in_task, |guard| KEPT.set(Some(guard))].repeat(5) {

@@ -7,7 +7,7 @@ use leasehold_redis::RedisBackend;
 
 use crate::support::{
     RedisServer, Relay, defaults, eventually, exclusive, expect_granted, key, process::Process,
-    server::until, wait_until_granted, without_recovery,
+    registered_count, server::until, wait_until_granted, without_recovery,
 };
 
 /// Applies `action` to the server after a delay, on another thread.
@@ -148,10 +148,7 @@ async fn shutdown_reports_a_sign_off_that_outlasts_its_timeout() {
         let other = Locker::new(defaults(server.url()).connect().await.unwrap());
         let _leading = other.acquire("leader").await.unwrap();
         let candidate = tokio::spawn(locker.lock("leader").wait_forever().acquire());
-        eventually("the waiter is registered too", async || {
-            server.command(&["ZCARD", "lh:here"]).int() == 2
-        })
-        .await;
+        eventually("the waiter is registered too", async || registered_count(&server) == 2).await;
 
         if paused {
             server.pause();
